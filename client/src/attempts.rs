@@ -175,7 +175,7 @@ impl Attempts {
         let is_final = match failure.kind {
             Kind::Final | Kind::NoKeyspace => true,
             // A write may get a new sequence number only if no attempt can have taken effect.
-            Kind::Expired(_) => self.is_doubtful(),
+            Kind::Misnumbered(_) => self.is_doubtful(),
             _ => false,
         };
         self.last = Some(failure);

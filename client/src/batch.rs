@@ -28,7 +28,7 @@ use crate::{
     attempts::{LONGEST_PAUSE, SHORTEST_PAUSE, has_time_after},
     call::Cluster,
     error::{Error, Result, check_size},
-    failure::{Failure, Kind},
+    failure::{Failure, Kind, Misnumbered},
     operation::{Operation, Outcome},
     request::parts,
     rpc::kv,
@@ -139,6 +139,7 @@ impl Batch<'_> {
             let message = format!("{} of {} operations", results.len(), places.len());
             return Err(Error::BadResponse { message });
         }
+        let mut has_shared = false;
         for (place, result) in places.iter().zip(results) {
             let entry = &mut self.entries[*place];
             match read(result) {
@@ -147,11 +148,15 @@ impl Batch<'_> {
                     if let Kind::Throttled(pause) = failure.kind {
                         self.advised = self.advised.max(pause);
                     }
+                    has_shared |= failure.kind.misnumbered() == Some(Misnumbered::Shared);
                     let is_unknown = called.doubtful || matches!(failure.kind, Kind::Unknown);
                     entry.is_doubtful |= is_unknown && entry.class() != Class::Read;
                     self.tickets.extend(entry.note_failure(failure, self.cluster));
                 }
             }
+        }
+        if has_shared {
+            stop_overtaken(&mut self.entries);
         }
         if places.iter().any(|place| self.entries[*place].is_unsettled()) {
             stop_successors(&mut self.entries);
@@ -180,7 +185,7 @@ impl Entry {
             && matches!(&self.result, Some(Err(error)) if error.may_have_taken_effect())
     }
 
-    /// Notes a node's answer that it failed. A write that expired without effect gets a new number,
+    /// Notes a node's answer that it failed. A write whose number was refused gets a new one,
     /// whose ticket is returned.
     fn note_failure(&mut self, failure: Failure, cluster: &Cluster) -> Option<Ticket> {
         let is_without_effect = failure.is_without_effect();
@@ -188,7 +193,7 @@ impl Entry {
         self.is_final = match kind {
             Kind::NotLeader(_) | Kind::Stale(_) | Kind::Throttled(_) | Kind::Unknown => false,
             // With a new number it could take effect twice.
-            Kind::Expired(_) => self.is_doubtful,
+            Kind::Misnumbered(_) => self.is_doubtful,
             Kind::NoKeyspace => {
                 cluster.keyspace.note_missing();
                 true
@@ -200,9 +205,9 @@ impl Entry {
             return None;
         }
         self.fail(error);
-        let (Kind::Expired(unix_ms), false) = (kind, self.is_final) else { return None };
+        let (Kind::Misnumbered(cause), false) = (kind, self.is_final) else { return None };
         let (key, once) = once_of(&mut self.operation)?;
-        let ticket = cluster.ticket_at(key, unix_ms);
+        let ticket = cluster.renumber(key, *once, cause);
         *once = ticket.once();
         Some(ticket)
     }
@@ -238,6 +243,19 @@ fn next_call(entries: &[Entry]) -> Vec<usize> {
         }
     }
     places
+}
+
+/// Ends the open operations that a later one of their key has passed. Another copy of the process can
+/// acknowledge just the first numbers of a batch.
+fn stop_overtaken(entries: &mut [Entry]) {
+    let mut passed_keys: HashSet<&[u8]> = HashSet::new();
+    for entry in entries.iter_mut().rev() {
+        let key = parts(&entry.operation).0;
+        entry.is_final |= passed_keys.contains(key);
+        if matches!(entry.result, Some(Ok(_))) {
+            passed_keys.insert(key);
+        }
+    }
 }
 
 /// Ends the operations that follow an unsettled write of their key: it could take effect after them.

@@ -29,7 +29,7 @@ use crate::{
     attempts::{Attempts, Budget, Way},
     channel::{ASKED_AFTER, Link, Node, Pool},
     error::{Error, Result, check_size},
-    failure::{Failure, Kind, is_stream_limit},
+    failure::{Failure, Kind, Misnumbered, is_stream_limit},
     keyspace::Selection,
     pipeline::Lost,
     request::{Reply, Request, call_alone, is_stale, key_of, once_of, size_of},
@@ -245,8 +245,7 @@ impl Cluster {
         // Keeps a replacement sequence number outstanding until the request ends.
         let mut ticket = None;
         loop {
-            let expired =
-                if let Kind::Expired(unix_ms) = failure.kind { Some(unix_ms) } else { None };
+            let misnumbered = failure.kind.misnumbered();
             target = match self.is_for_any_node(&request) {
                 true => self.next_node(&target, failure, &mut attempts).await?,
                 false => {
@@ -254,9 +253,9 @@ impl Cluster {
                         .await?
                 }
             };
-            if let Some(unix_ms) = expired {
+            if let Some((cause, refused)) = misnumbered.zip(once_of(&mut request).copied()) {
                 // No attempt has taken effect, so a new sequence number is safe.
-                let fresh = self.ticket_at(key_of(&request, &self.routing), unix_ms);
+                let fresh = self.renumber(key_of(&request, &self.routing), refused, cause);
                 if let Some(once) = once_of(&mut request) {
                     *once = ticket.insert(fresh).once();
                 }
@@ -337,7 +336,7 @@ impl Cluster {
             }
             Kind::Refused
             | Kind::Throttled(_)
-            | Kind::Expired(_)
+            | Kind::Misnumbered(_)
             | Kind::NoKeyspace
             | Kind::Final => {}
         }
@@ -524,6 +523,8 @@ impl Cluster {
             end_upload(&heading, &failure);
             let hint = match attempts.failed(failure)? {
                 Kind::NotLeader(leader) => self.pool.at(&leader.address),
+                // Only the caller can give the request another number.
+                Kind::Misnumbered(Misnumbered::Shared) => return attempts.give_up(),
                 Kind::OtherCluster if self.pool.is_lost() => return attempts.give_up(),
                 Kind::Unreachable | Kind::Unknown => {
                     // The cluster may have nodes that this client does not know.

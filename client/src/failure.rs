@@ -40,11 +40,28 @@ pub(crate) enum Kind {
     NoKeyspace,
     /// The outcome is unknown: a write may have taken effect.
     Unknown,
-    /// The write's validity deadline is out of range by the shard's clock, whose time is given in
-    /// milliseconds since 1970. This attempt had no effect.
-    Expired(u64),
+    /// The write needs another sequence number. This attempt had no effect.
+    Misnumbered(Misnumbered),
     /// Not retryable.
     Final,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Misnumbered {
+    /// The write's validity deadline is out of range by the shard's clock, whose time is given in
+    /// milliseconds since 1970.
+    Expired(u64),
+    /// Another copy of this process has used or acknowledged the number.
+    Shared,
+}
+
+/// The field that a node names when it refuses a number as used or acknowledged.
+pub(crate) const SEQUENCE: &str = "sequence";
+
+impl Kind {
+    pub fn misnumbered(&self) -> Option<Misnumbered> {
+        if let Kind::Misnumbered(cause) = self { Some(*cause) } else { None }
+    }
 }
 
 impl Failure {
@@ -156,7 +173,10 @@ fn kind(code: Code, detail: Option<Detail>) -> Kind {
         }
         (Some(Detail::ResourceExhausted(_)), _) | (None, Code::ResourceExhausted) => Kind::Refused,
         (Some(Detail::InvalidArgument(invalid)), _) if invalid.unix_ms != 0 => {
-            Kind::Expired(invalid.unix_ms)
+            Kind::Misnumbered(Misnumbered::Expired(invalid.unix_ms))
+        }
+        (Some(Detail::InvalidArgument(invalid)), _) if invalid.field == SEQUENCE => {
+            Kind::Misnumbered(Misnumbered::Shared)
         }
         (Some(Detail::OutcomeUnknown(_) | Detail::NodeUnavailable(_)), _)
         | (None, Code::Unavailable | Code::DeadlineExceeded) => Kind::Unknown,

@@ -7,7 +7,7 @@ pub(crate) fn unique() -> u64 {
     OsRng.unwrap_err().random_range(1..=u64::MAX)
 }
 
-/// Makes a kept number differ in each process that inherits it.
-pub(crate) fn in_this_process(number: u64) -> u64 {
-    (number ^ u64::from(std::process::id())).max(1)
+/// A number that differs in each copy of a process, like [`unique`].
+pub(crate) fn nonce() -> u32 {
+    OsRng.unwrap_err().random()
 }

@@ -118,15 +118,14 @@ impl Objects {
 
     async fn delete_page(&self, key: &str) -> Result<v1::DeleteObjectResponse> {
         let (cluster, time) = (&self.client.cluster, self.bind().await?);
-        cluster.await_turn(key.as_bytes(), Instant::now() + time).await?;
-        let (mut request, ticket) =
-            (v1::DeleteObjectRequest::default(), cluster.ticket(key.as_bytes()));
-        (request.key, request.once) = (key.to_owned(), Some(ticket.once()));
-        request.object_type = self.object_type.0.clone().unwrap_or_default();
+        let request = |once| {
+            let mut request = v1::DeleteObjectRequest::default();
+            (request.key, request.once) = (key.to_owned(), Some(once));
+            request.object_type = self.object_type.0.clone().unwrap_or_default();
+            request
+        };
         let ask = |channel, request| async move { objects(channel).delete(request).await };
-        let result = cluster.call_within(time, request, ask).await.map(|called| called.answer);
-        ticket.end(&result);
-        result
+        cluster.write_within(key.as_bytes(), time, request, ask).await
     }
 
     /// The plugin's name, version and interface.

@@ -4,6 +4,11 @@
 //! own session, so that a write stuck on a leaderless shard holds up no others. Beyond 256 slots,
 //! neighbouring slots share a session, as they mostly share a shard.
 //!
+//! A forked or cloned process has the same sessions, and nothing tells it so. A sequence number is therefore the
+//! write's count in its high half, and a fresh nonce in its low half: the copies' writes are not taken for
+//! retries of each other. Once one copy has acknowledged a count, the shard refuses it to the others, which
+//! [leave](Session::leave) the session.
+//!
 //! Invariants:
 //! - A session never reuses a sequence number.
 //! - `acked_below` never exceeds the number of a write whose caller still waits
@@ -47,7 +52,6 @@ pub(crate) struct Sessions([OnceLock<Arc<Session>>; SESSIONS]);
 /// The session of one slot, or of neighbouring slots.
 #[derive(Debug)]
 pub(crate) struct Session {
-    id: u64,
     window: Mutex<Window>,
     /// Whether the window has abandoned writes. It changes only under the window's lock.
     has_abandoned: AtomicBool,
@@ -58,6 +62,9 @@ pub(crate) struct Session {
 /// The unsettled sequence numbers. They are removed in order, in amortised constant time.
 #[derive(Debug)]
 struct Window {
+    /// The session's id, and the last number before that was drawn. Counts begin there.
+    id: u64,
+    base: u64,
     /// The least outstanding number; the next to be given if none is.
     first: u64,
     /// Whether `first` and those after it are outstanding, and their tags. The front always is.
@@ -77,6 +84,7 @@ fn tag_of(key: &[u8]) -> Tag {
 #[derive(Debug)]
 pub(crate) struct Ticket {
     session: Arc<Session>,
+    number: u64,
     once: Once,
     has_outcome: bool,
 }
@@ -89,8 +97,15 @@ impl Sessions {
 
     /// A number for a write of `key`, valid until `not_after_ms` by the cluster's
     /// clock, in milliseconds since 1970. `slots` is the keyspace's number of slots, if known.
-    pub fn begin(&self, key: &[u8], slots: Option<NonZeroU32>, not_after_ms: u64) -> Ticket {
-        Session::begin(self.of(key, slots), tag_of(key), not_after_ms)
+    /// Writes that begin together can share their [`identity::nonce`].
+    pub fn begin(
+        &self,
+        key: &[u8],
+        slots: Option<NonZeroU32>,
+        not_after_ms: u64,
+        nonce: u32,
+    ) -> Ticket {
+        Session::begin(self.of(key, slots), tag_of(key), not_after_ms, nonce)
     }
 
     pub fn of(&self, key: &[u8], slots: Option<NonZeroU32>) -> &Arc<Session> {
@@ -102,9 +117,14 @@ impl Sessions {
 
 impl Session {
     fn new() -> Self {
-        let window = Window { first: 1, outstanding: VecDeque::new(), abandoned: BTreeMap::new() };
-        Self {
+        let window = Window {
             id: identity::unique(),
+            base: 0,
+            first: 1,
+            outstanding: VecDeque::new(),
+            abandoned: BTreeMap::new(),
+        };
+        Self {
             window: Mutex::new(window),
             has_abandoned: AtomicBool::new(false),
             moved: Notify::new(),
@@ -141,13 +161,25 @@ impl Session {
         }
     }
 
-    fn begin(this: &Arc<Self>, tag: Tag, not_after_ms: u64) -> Ticket {
-        let session = identity::in_this_process(this.id);
+    /// Gives later writes another id than `shared`, which another copy of the process uses too.
+    pub fn leave(&self, shared: u64) {
+        let mut window = self.window();
+        if window.id == shared {
+            window.draw_id();
+        }
+    }
+
+    fn begin(this: &Arc<Self>, tag: Tag, not_after_ms: u64, nonce: u32) -> Ticket {
         let mut window = this.window();
-        let sequence = window.first + window.outstanding.len() as u64;
+        let number = window.next();
+        if number - window.base > u32::MAX.into() {
+            window.draw_id();
+        }
         window.outstanding.push_back((true, tag));
-        let once = message!(Once { session, sequence, not_after_ms, acked_below: window.first });
-        Ticket { session: this.clone(), once, has_outcome: false }
+        let least_of = |number: u64| number.saturating_sub(window.base) << u32::BITS;
+        let (sequence, acked_below) = (least_of(number) | u64::from(nonce), least_of(window.first));
+        let once = message!(Once { session: window.id, sequence, not_after_ms, acked_below });
+        Ticket { session: this.clone(), number, once, has_outcome: false }
     }
 
     fn window(&self) -> MutexGuard<'_, Window> {
@@ -169,11 +201,19 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        self.session.end(self.once.sequence, self.has_outcome);
+        self.session.end(self.number, self.has_outcome);
     }
 }
 
 impl Window {
+    fn next(&self) -> u64 {
+        self.first + self.outstanding.len() as u64
+    }
+
+    fn draw_id(&mut self) {
+        (self.id, self.base) = (identity::unique(), self.next() - 1);
+    }
+
     fn settle(&mut self, number: u64, has_outcome: bool) {
         let place = usize::try_from(number - self.first).expect("the window fits in memory");
         self.outstanding[place].0 = false;
@@ -202,58 +242,45 @@ mod tests {
     }
 
     fn begin(session: &Arc<Session>) -> Ticket {
-        Session::begin(session, 0, 7)
+        Session::begin(session, 0, 7, 0)
     }
 
     #[test]
     fn numbers_begin_at_one_and_sessions_differ() {
         let session = session();
         let (first, second) = (begin(&session), begin(&session));
-        assert_eq!((first.once().sequence, second.once().sequence), (1, 2));
+        assert_eq!((first.once().sequence, second.once().sequence), (1 << 32, 2 << 32));
         assert_eq!(first.once().session, second.once().session);
         assert_ne!(first.once().session, 0);
         assert_ne!(first.once().session, begin(&self::session()).once().session);
     }
 
-    /// What `draw` gives in a forked process.
-    #[cfg(unix)]
-    fn in_a_fork(draw: impl Fn() -> u64) -> u64 {
-        use std::io::{Read, Write, pipe};
-        unsafe extern "C" {
-            fn fork() -> i32;
-            safe fn _exit(code: i32) -> !;
-        }
-        let (mut reader, mut writer) = pipe().unwrap();
-        // SAFETY: the child takes no lock of another thread but the allocator's, which libc prepares for a fork.
-        if unsafe { fork() } == 0 {
-            _exit(writer.write_all(&draw().to_le_bytes()).is_err().into());
-        }
-        drop(writer);
-        let mut drawn = [0; 8];
-        reader.read_exact(&mut drawn).unwrap();
-        u64::from_le_bytes(drawn)
-    }
-
     #[test]
-    #[cfg(unix)]
-    fn forked_processes_share_neither_new_nor_inherited_sessions() {
-        let inherited = session();
-        let draws: [&dyn Fn() -> u64; 2] = [&|| session().id, &|| begin(&inherited).once().session];
-        for draw in draws {
-            let [one, other, own] = [in_a_fork(draw), in_a_fork(draw), draw()];
-            assert!(one != other && one != own && other != own, "{one} {other} {own}");
-        }
+    fn a_session_gets_another_id_once_if_it_is_shared_and_when_its_counts_are_used_up() {
+        let session = session();
+        let first = begin(&session);
+        session.leave(first.once().session);
+        let second = begin(&session).once();
+        session.leave(first.once().session);
+        assert_ne!(second.session, first.once().session);
+        assert_eq!((second.sequence, second.acked_below), (1 << 32, 0));
+        assert_eq!(begin(&session).once().session, second.session);
+        drop(first);
+        session.window().first = 1 << 32;
+        let (last, next) = (begin(&session).once(), begin(&session).once());
+        assert_eq!((last.session, last.sequence >> 32), (second.session, u32::MAX.into()));
+        assert!(next.session != last.session && next.sequence == 1 << 32, "{next:?}");
     }
 
     #[test]
     fn keys_of_one_slot_share_a_session_and_others_do_not() {
         let sessions = Sessions::new();
-        let once = |key: &str| sessions.begin(key.as_bytes(), None, 7).once();
-        let stuck = sessions.begin(b"{a}1", None, 7);
+        let once = |key: &str| sessions.begin(key.as_bytes(), None, 7, 0).once();
+        let stuck = sessions.begin(b"{a}1", None, 7, 0);
         assert_eq!(once("{a}2").session, stuck.once().session);
-        assert_eq!(once("{a}2").acked_below, 1, "the first is outstanding");
+        assert_eq!(once("{a}2").acked_below >> 32, 1, "the first is outstanding");
         assert_ne!(once("b").session, stuck.once().session);
-        assert_eq!(once("b").acked_below, 2, "it has nothing to do with that");
+        assert_eq!(once("b").acked_below >> 32, 2, "it has nothing to do with that");
     }
 
     #[test]
@@ -262,7 +289,7 @@ mod tests {
             let sessions = Sessions::new();
             let mut first_slots = HashMap::new();
             for key in (0..2000_u32).map(u32::to_be_bytes) {
-                let session = sessions.begin(&key, NonZeroU32::new(slots), 7).once().session;
+                let session = sessions.begin(&key, NonZeroU32::new(slots), 7, 0).once().session;
                 let slot = slot_of(&key, slots);
                 let first = *first_slots.entry(session).or_insert(slot);
                 assert!(
@@ -276,7 +303,7 @@ mod tests {
     #[test]
     fn nothing_outstanding_is_ever_acknowledged() {
         let session = session();
-        let acked_below = || begin(&session).once().acked_below;
+        let acked_below = || begin(&session).once().acked_below >> 32;
         let first = begin(&session);
         let second = begin(&session);
         let third = begin(&session);
@@ -305,7 +332,7 @@ mod tests {
         let session = session();
         let tickets: Vec<Ticket> = (0..1000).map(|_| begin(&session)).collect();
         let (even, odd): (Vec<_>, Vec<_>) =
-            tickets.into_iter().partition(|ticket| ticket.once.sequence % 2 == 0);
+            tickets.into_iter().partition(|ticket| ticket.number % 2 == 0);
         drop(even);
         assert_eq!(session.window().outstanding.len(), 1000);
         drop(odd);

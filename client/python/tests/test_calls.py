@@ -1,4 +1,5 @@
 import asyncio
+import collections
 import copy
 import multiprocessing
 import os
@@ -177,6 +178,28 @@ def test_forked_workers_count_each_increment(
         assert process.exitcode == 0
     count()
     assert int(db.get(key)) == 4 + is_used_before
+
+
+@pytest.mark.parametrize("pause", [0, 600])
+def test_clones_of_a_process_count_each_increment(db, cluster, monkeypatch, pause):
+    # The same memory and process id, and no hook of a fork runs.
+    monkeypatch.setattr(os, "getpid", lambda pid=os.getpid(): pid)  # noqa: B008
+    monkeypatch.setattr("raftkv._sessions._forks", collections.deque(maxlen=0))
+    monkeypatch.setattr("raftkv._sessions._PAUSE_S", pause, raising=False)
+    shared, key = raftkv.AsyncClient(cluster.endpoints, timeout=PATIENCE), f"clones {pause}"
+
+    def count(times):
+        for _ in range(times):
+            asyncio.run(shared.increment(key))
+
+    count(1)
+    for times in (1, 1, 3, 1, 2):
+        clone = multiprocessing.get_context("fork").Process(target=count, args=[times], daemon=True)
+        clone.start()
+        clone.join()
+        assert clone.exitcode == 0
+    count(1)
+    assert int(db.get(key)) == 10
 
 
 @pytest.mark.parametrize("clone", [pickle.dumps, copy.deepcopy])

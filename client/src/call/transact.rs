@@ -53,7 +53,7 @@ impl Cluster {
                 Ok(results) => break (Ok(results), None),
                 Err(failure) => failure,
             };
-            let expired = if let Kind::Expired(ms) = failure.kind { Some(ms) } else { None };
+            let misnumbered = failure.kind.misnumbered();
             let next = match self.pool.is_direct {
                 true => self.next(&key, &target, failure, &mut attempts).boxed().await,
                 false => self.next_node(&target, failure, &mut attempts).await,
@@ -62,9 +62,9 @@ impl Cluster {
                 Ok(next) => target = next,
                 Err(error) => break (Err(error), call),
             }
-            if let Some(unix_ms) = expired {
+            if let Some((cause, refused)) = misnumbered.zip(request.once) {
                 // No attempt has taken effect, so a new sequence number is safe.
-                ticket = Some(self.ticket_at(&key, unix_ms));
+                ticket = Some(self.renumber(&key, refused, cause));
             }
         };
         if let Some(ticket) = ticket {

@@ -92,14 +92,14 @@ impl Objects {
     /// A retry takes effect once.
     pub async fn cancel_run(&self, key: &str, name: &str, force: bool) -> Result<()> {
         let (cluster, time) = (&self.client.cluster, self.bind().await?);
-        cluster.await_turn(key.as_bytes(), Instant::now() + time).await?;
-        let (mut request, ticket) = (CancelRunRequest::default(), cluster.ticket(key.as_bytes()));
-        request.run = Some(self.run_id(key, name));
-        (request.force, request.once) = (force, Some(ticket.once()));
+        let request = |once| {
+            let mut request = CancelRunRequest::default();
+            request.run = Some(self.run_id(key, name));
+            (request.force, request.once) = (force, Some(once));
+            request
+        };
         let ask = |channel, request| async move { workflows(channel).cancel(request).await };
-        let result = cluster.call_within(time, request, ask).await;
-        ticket.end(&result);
-        result.map(drop)
+        cluster.write_within(key.as_bytes(), time, request, ask).await.map(drop)
     }
 
     /// Lets a held run try again now. False if it has ended.

@@ -86,7 +86,7 @@ async fn writes_carry_a_session_numbers_from_one_and_the_clusters_time() {
     let onces = node.node.onces();
     assert_eq!(onces[0].session, onces[1].session);
     assert_ne!(onces[0].session, onces[2].session);
-    let sequences: Vec<u64> = onces.iter().map(|once| once.sequence).collect();
+    let sequences: Vec<u64> = onces.iter().map(|once| once.sequence >> 32).collect();
     assert_eq!(sequences, [1, 2, 1]);
     for once in onces {
         // The request timeout of 10 s and 30 s more.
@@ -100,7 +100,7 @@ async fn only_writes_below_all_outstanding_ones_are_acknowledged() {
     let (node, _proxy, client) = leader().await;
     let acked_below = async || {
         client.put("{k}look", "v").await.unwrap();
-        node.node.onces().last().unwrap().acked_below
+        node.node.onces().last().unwrap().acked_below >> 32
     };
     node.node.hold("{k}first");
     let first = put(&client, "{k}first");
@@ -129,7 +129,28 @@ async fn a_write_whose_future_is_dropped_is_no_longer_outstanding() {
     assert!(write.await.unwrap_err().is_cancelled());
     node.node.release("k");
     client.put("{k}other", "v").await.unwrap();
-    assert_eq!(node.node.onces()[1].acked_below, 2);
+    assert_eq!(node.node.onces()[1].acked_below >> 32, 2);
+}
+
+#[tokio::test]
+async fn a_session_that_a_clone_has_acknowledged_is_left_and_each_write_takes_effect_once() {
+    let acknowledged = || {
+        let detail = Detail::InvalidArgument(message!(InvalidArgument { field: "sequence".into() }));
+        status_with_detail(Code::InvalidArgument, "it is acknowledged", detail)
+    };
+    let (node, _proxy, client) = leader().await;
+    client.put("k", "v").await.unwrap();
+    client.put("k", "v").await.unwrap();
+    node.node.fail_next([acknowledged()]);
+    client.put("k", "v").await.unwrap();
+    let onces = node.node.onces();
+    assert_ne!(onces[0].sequence as u32, onces[1].sequence as u32, "each has a nonce");
+    assert_ne!(onces[0].session, onces.last().unwrap().session);
+    assert_eq!(node.node.store.effects(), 3);
+    // The first attempt may have been carried out.
+    node.node.fail_next([Status::unavailable("it stops"), acknowledged()]);
+    assert!(client.put("k", "v").await.unwrap_err().may_have_taken_effect());
+    assert_eq!(node.node.store.effects(), 3);
 }
 
 #[tokio::test]
@@ -138,7 +159,7 @@ async fn a_write_that_came_too_late_becomes_another_unless_it_may_have_been_carr
     node.node.fail_next([expired()]);
     client.put("k", "v").await.unwrap();
     let once = *node.node.onces().last().unwrap();
-    assert_eq!((once.sequence, once.acked_below), (2, 1));
+    assert_eq!((once.sequence >> 32, once.acked_below >> 32), (2, 1));
     let validity = once.not_after_ms - SHARD_TIME_MS;
     assert!((40_000..60_000).contains(&validity), "{validity}");
     // The first attempt may have been carried out.

@@ -393,7 +393,7 @@ async fn a_leader_behind_a_nat_is_probed_in_the_background_and_used_once_it_answ
     while Instant::now() < until {
         client.put("k", "w").await.unwrap();
     }
-    let while_hanging = 2..=nodes[1].node.onces().last().unwrap().sequence;
+    let while_hanging = 2 << 32..=nodes[1].node.onces().last().unwrap().sequence;
     nat.go_on();
     let deadline = Instant::now() + 4 * SOON;
     while nodes[0].node.direct_requests() < 10 {

@@ -250,7 +250,7 @@ async fn a_batch_with_writes_is_sent_again_with_the_same_numbers() {
     node.node.fail_next([Status::unavailable("busy")]);
     client.batch(operations()).await.unwrap();
     assert_eq!(node.node.requests(), 3);
-    let sequences = node.node.onces().iter().map(|once| once.sequence).collect::<Vec<_>>();
+    let sequences = node.node.onces().iter().map(|once| once.sequence >> 32).collect::<Vec<_>>();
     assert_eq!(sequences, [1, 2, 3, 4]);
 }
 

@@ -99,8 +99,8 @@ export class FetchTransport {
   /** The key is in a header, so that a browser makes one preflight for all objects. */
   call(root: string, { key, method, args }: Invocation, options: ReadOptions): Promise<unknown> {
     const path = `/objects/-/${encodeURIComponent(method)}${options.stale ? "?stale=true" : ""}`;
-    // `randomUUID` exists only on secure pages.
-    const id = crypto.getRandomValues(new Uint32Array(4)).join("-");
+    // `randomUUID` exists only on secure pages. The clocks tell apart clones of a process, whose generators may agree.
+    const id = [...crypto.getRandomValues(new Uint32Array(4)), Date.now(), performance.now()].join("-");
     const headers = { "raftkv-key": encodeURIComponent(key), "idempotency-key": id };
     const read: Post<unknown>["read"] = async (...body) => parseExact(await readAll(...body));
     return this.#send(

@@ -153,11 +153,11 @@ export class Transport {
     const call = new Scope(this.life, signal);
     call.abortAfter(timeoutMs + (request.waitMs ?? 0), () => gaveUp(timeoutMs, last));
     const key = request.key ?? headers?.["raftkv-key"] ?? "";
-    const ticket = request.isWrite ? this.#sessions.ticket(key, request.lane) : undefined;
+    let ticket = request.isWrite ? this.#sessions.ticket(key, request.lane) : undefined;
     // At once, because the caller may begin its next write before this one rejects.
-    if (ticket) call.onAbort(() => ticket.end(false));
+    if (ticket) call.onAbort(() => ticket?.end(false));
     try {
-      const once = ticket && (await call.race(ticket.once));
+      let once = ticket && (await call.race(ticket.once));
       for (let failures = 0; ; failures++) {
         call.throwIfAborted();
         if (this.#agreement.needsComparison) await call.race(this.#agreement.compare(patienceMs));
@@ -186,6 +186,15 @@ export class Transport {
           call.throwIfAborted();
           if (this.#credentials.discards(credentials, error) && !isRenewed) {
             isRenewed = true;
+            continue;
+          }
+          if (ticket && hasCode(error, "idempotency_key_reused")) {
+            ticket.leave();
+            // Another number is safe only if no attempt can have taken effect.
+            if (mayBeApplied) throw error;
+            ticket.end(true);
+            ticket = this.#sessions.ticket(key, request.lane);
+            once = await call.race(ticket.once);
             continue;
           }
           if (!(error instanceof UnavailableError)) throw error;

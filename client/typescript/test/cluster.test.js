@@ -1,5 +1,7 @@
 import { deepEqual, equal, match, ok, rejects, throws } from "node:assert/strict";
-import { readFileSync, writeFileSync } from "node:fs";
+import crypto from "node:crypto";
+import fs, { readFileSync, writeFileSync } from "node:fs";
+import { syncBuiltinESMExports } from "node:module";
 import { after, before, test } from "node:test";
 import * as raftkv from "raftkv";
 import { aborted, Cluster, connect, proxy, run, take } from "./support.js";
@@ -123,6 +125,26 @@ test("bad input is named", async () => {
   throws(() => client.keyspace(".."), /keyspace/);
   await rejects(client.keyspace("missing").get("k"), { code: "unknown_keyspace" });
   await rejects(client.lock("k"), { code: "other_plugin" });
+});
+
+test("clones of a process count each increment", async (t) => {
+  // They have the same generator in their memory, and the same seed until they draw another.
+  let inheritsSeed = false;
+  const { readSync } = fs;
+  t.mock.method(crypto, "randomBytes", (length) => Buffer.alloc(length, 7));
+  t.mock.method(fs, "readSync", (file, bytes, ...rest) => {
+    if (!inheritsSeed || bytes.length !== 16) return readSync(file, bytes, ...rest);
+    inheritsSeed = false;
+    return bytes.fill(7).length;
+  });
+  syncBuiltinESMExports();
+  t.after(() => (t.mock.restoreAll(), syncBuiltinESMExports()));
+  for (const times of [1, 1, 3, 1, 2]) {
+    const clone = connect(t, cluster.endpoints);
+    inheritsSeed = true;
+    for (let done = 0; done < times; done++) await clone.increment("clones");
+  }
+  equal(await client.increment("clones"), 9n);
 });
 
 test("a plugin takes commands, queries, waits and watches", async () => {

@@ -60,6 +60,10 @@ _inherited: list[object] = []
 is_describing = ContextVar("is_describing", default=False)
 
 
+def _is_refused_number(error: BaseException) -> bool:
+    return isinstance(error, errors.Error) and error.code == "idempotency_key_reused"
+
+
 def _is_answer(error: BaseException) -> bool:
     """A conflict that names a call is the state machine's too: it missed its `expect`."""
     if isinstance(error, errors.Error) and error.code == "conflict":
@@ -206,15 +210,20 @@ class Call(ABC, Generic[T]):
 
     async def _write(self) -> T:
         key = self._request.key or unquote_to_bytes(self._request.headers.get("raftkv-key", ""))
-        async with self._transport.sessions.ticket(key, self._request.lane) as ticket:
-            self._once = ticket.once
-            try:
-                result = await self._retry()
-            except BaseException as error:
-                ticket.has_outcome = _is_answer(error) or not self._unsettled_attempts
-                raise
-            ticket.has_outcome = True
-            return result
+        while True:
+            async with self._transport.sessions.ticket(key, self._request.lane) as ticket:
+                self._once = ticket.once
+                try:
+                    result = await self._retry()
+                except BaseException as error:
+                    ticket.has_outcome = _is_answer(error) or not self._unsettled_attempts
+                    ticket.is_shared = _is_refused_number(error)
+                    # Another number is safe only if no attempt can have taken effect.
+                    if ticket.is_shared and ticket.has_outcome:
+                        continue
+                    raise
+                ticket.has_outcome = True
+                return result
 
     async def _retry(self) -> T:
         transport, backoff, unusable = self._transport, pauses(), set()
