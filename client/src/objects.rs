@@ -3,8 +3,6 @@
 mod live;
 mod runs;
 
-use std::time::Instant;
-
 use bytes::Bytes;
 use raft_kv_proto::{
     message,

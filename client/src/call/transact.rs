@@ -16,7 +16,7 @@ use crate::{
     Error, Result, TransactionError,
     attempts::{Attempts, Way},
     error::check_size,
-    failure::{Failure, Kind},
+    failure::Failure,
     request::deciding_key,
     rpc::transactions,
 };

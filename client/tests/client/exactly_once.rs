@@ -135,7 +135,8 @@ async fn a_write_whose_future_is_dropped_is_no_longer_outstanding() {
 #[tokio::test]
 async fn a_session_that_a_clone_has_acknowledged_is_left_and_each_write_takes_effect_once() {
     let acknowledged = || {
-        let detail = Detail::InvalidArgument(message!(InvalidArgument { field: "sequence".into() }));
+        let detail =
+            Detail::InvalidArgument(message!(InvalidArgument { field: "sequence".into() }));
         status_with_detail(Code::InvalidArgument, "it is acknowledged", detail)
     };
     let (node, _proxy, client) = leader().await;

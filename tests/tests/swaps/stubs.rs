@@ -32,7 +32,7 @@ fn bank(number: u8, result: &str) -> Vec<u8> {
 async fn balance(node: &Node) -> Bytes {
     let request = http::Request::post("/raftkv.ks.a.Bank/Balance")
         .header("content-type", "application/grpc")
-        .body(tonic::body::Body::new(Full::new(&b"\0\0\0\0\x03\n\x01k"[..])));
+        .body(tonic::body::Body::new(Full::new(Bytes::from_static(b"\0\0\0\0\x03\n\x01k"))));
     let response = node.channel().await.oneshot(request.unwrap()).await.unwrap();
     assert_eq!(response.headers().get("grpc-message"), None);
     response.into_body().collect().await.unwrap().to_bytes().split_off(5)

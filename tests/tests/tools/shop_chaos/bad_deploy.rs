@@ -19,6 +19,11 @@ pub fn add_bug(source: String) -> String {
     source.replace(line, &format!(r#"amount += (JSON.parse("null") as string).length; {line}"#))
 }
 
+/// The check reports the runs that have passed the bug's line.
+fn bad_version() -> Activation {
+    Activation::new("shop", VERSION).allow_breaking(true)
+}
+
 async fn shards(admin: &Admin) -> Vec<ClusterShard> {
     let mut shards = admin.cluster().await.unwrap().shards;
     shards.retain(|shard| shard.keyspace == "shop");
@@ -52,7 +57,7 @@ async fn assert_canary_fails(admin: &Admin) {
             shard.slots.iter().map(|range| range.end - range.start).sum::<u32>()
         };
         let largest = shards(admin).await.iter().max_by_key(slots)?.shard_id.clone();
-        let activation = Activation::new("shop", VERSION).canary(largest, Duration::from_secs(60));
+        let activation = bad_version().canary(largest, Duration::from_secs(60));
         match admin.change(Change::ActivatePlugin(activation)).await {
             Err(Error::RolledBack { operation }) if operation.message.contains("canary") => {
                 Some(operation)
@@ -71,7 +76,7 @@ async fn assert_canary_fails(admin: &Admin) {
 pub async fn deploy_and_roll_back(admin: Admin, nodes: Vec<SocketAddr>, mut rng: StdRng) {
     let admin = &admin;
     assert_canary_fails(admin).await;
-    make(admin, Change::ActivatePlugin(Activation::new("shop", VERSION))).await;
+    make(admin, Change::ActivatePlugin(bad_version())).await;
     let mut turns = nodes.iter().copied().cycle();
     let held = eventually("held runs", ENDS_WITHIN, async || {
         let node = turns.next()?;

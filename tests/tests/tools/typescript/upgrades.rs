@@ -131,7 +131,8 @@ fn a_row_that_cannot_be_converted_refuses_the_upgrade_before_any_shard_switches(
     for version in ["2.0.0", "2.1.0"] {
         for key in 0..6 {
             stock(key, -1.0);
-            let (before, said) = (shop.rows(), shop.plugin(&format!("activate shop {version}")));
+            let (before, said) =
+                (shop.rows(), shop.plugin(&format!("activate shop {version} --allow-breaking")));
             assert_eq!(shop.rows(), before);
             assert_says(&said.unwrap_err(), &["cannot be converted"]);
             stock(key, 0.004);
