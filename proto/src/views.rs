@@ -102,6 +102,9 @@ macro_rules! cluster_views {
                 pub max_bytes: u64,
                 /// Whether it refuses writes because of `max_bytes`.
                 pub full: bool,
+                /// Whether a restore has closed it to clients; absent from nodes of 0.3.0.
+                #[serde(skip_serializing_if = "Option::is_none")]
+                pub closed_for_restore: Option<bool>,
                 /// The part of its events that nodes keep for watches: `values`, `keys` or `off`.
                 pub events: &'static str as String,
                 /// The plugins that its shards run.

@@ -27,12 +27,13 @@ enum State {
     Cut,
     Flapping { since: Instant, phase: Duration },
     Lossy,
+    Brief { life: Duration, bytes_per_second: u32 },
 }
 
 impl State {
     fn is_cut(self) -> bool {
         match self {
-            Self::Whole | Self::Lossy => false,
+            Self::Whole | Self::Lossy | Self::Brief { .. } => false,
             Self::Cut => true,
             Self::Flapping { since, phase } => {
                 (since.elapsed().as_nanos() / phase.as_nanos()).is_multiple_of(2)
@@ -93,6 +94,11 @@ impl Proxy {
     /// Acts as TCP does when packets are lost: data stalls, and now and then a connection ends.
     pub fn lose_packets(&self) {
         self.set(State::Lossy);
+    }
+
+    /// Closes each connection when it is this old, as a gateway with a time limit does, and forwards at this rate.
+    pub fn limit(&self, life: Duration, bytes_per_second: u32) {
+        self.set(State::Brief { life, bytes_per_second });
     }
 
     /// Resumes forwarding.
@@ -169,13 +175,20 @@ impl Shared {
         from.set_nonblocking(false)?;
         from.set_read_timeout(Some(POLL))?;
         to.set_nodelay(true)?;
-        let mut buffer = [0; 64 << 10];
+        let (mut buffer, opened) = ([0; 64 << 10], Instant::now());
         while !self.is_over() {
+            let state = *self.lock();
+            if matches!(state, State::Brief { life, .. } if opened.elapsed() > life) {
+                break;
+            }
             match from.read(&mut buffer) {
                 Ok(0) => return Ok(()),
                 Ok(length) => {
                     self.pass()?;
                     to.write_all(&buffer[..length])?;
+                    if let State::Brief { bytes_per_second, .. } = state {
+                        thread::sleep(Duration::from_secs(length as u64) / bytes_per_second);
+                    }
                 }
                 Err(error)
                     if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {}

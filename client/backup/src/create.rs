@@ -1,10 +1,11 @@
 //! Taking a backup: one shard after the other, from one [`Source`].
 //!
-//! A shard whose stream breaks is read again from its beginning; finished parts stay. If the source is
+//! A shard whose [`Visit`] fails is read again from its beginning; finished parts stay. If the source is
 //! lost, the backup starts again.
 
 use std::{path::Path, time::SystemTime};
 
+use bytes::Bytes;
 use raft_kv_client::{Admin, PluginInfo, RaftKVClient};
 use raft_kv_proto::{
     rows::MAIL_MARK,
@@ -21,22 +22,24 @@ use crate::{
         Totals,
     },
     options::{Options, Stage},
-    patience::Patience,
-    scope::Scope,
-    walk::{Received, Visit, Walk},
+    patience::{Patience, persist},
+    scope::{Scope, confirmed_names, level_of},
+    visit::Visit,
+    walk::{Received, Walk},
 };
 
 /// Backs up the client's keyspace into a new or empty folder, while it serves. For the whole cluster, see
-/// [`create_all`](crate::create_all).
+/// [`create_all`](crate::create_all). If the cluster has other keyspaces, the client has to name its own.
 ///
 /// The backup has every write that was acknowledged before this call. Writes pause briefly, so that all shards
-/// are of one moment; [`Manifest::consistency`] says if that was not possible.
+/// are of one moment.
 ///
 /// Shards that have applied nothing since the backup in `base` are not read: their files
 /// are linked or copied from there. The new backup does not need its base afterwards.
 ///
 /// # Errors
-/// [`Error::FolderNotEmpty`]; [`Error::Refused`] if a slot has no owner, a restore is under way, or the
+/// [`Error::FolderNotEmpty`]; [`Error::NotOneMoment`]; [`Error::Invalid`] if it would leave keyspaces out and the
+/// client names none; [`Error::Refused`] if a slot has no owner, a restore is under way, or the
 /// base is of another cluster or keyspace. After any error the folder has no manifest.
 pub async fn create(
     client: &RaftKVClient,
@@ -45,17 +48,7 @@ pub async fn create(
     options: &Options,
 ) -> Result<Manifest> {
     let base = base.map(|base| Folder::at(base, options)).transpose()?;
-    let plan = Plan::new(client, Folder::at(folder, options)?, base, options).await?;
-    let (name, shards) = (&plan.scope.keyspace.name, plan.scope.shards().count());
-    let mut source = Source::open(client, Some(name), shards, options).await?;
-    loop {
-        let outcome = plan.write(&source, options).await;
-        if !source.finish_or_replace().await? {
-            return outcome;
-        }
-        let folder = plan.folder.clone();
-        blocking(move || folder.clear()).await?;
-    }
+    Plan::new(client, Folder::at(folder, options)?, base, options).await?.run(client, options).await
 }
 
 /// A keyspace, a base and a new folder that have passed the checks.
@@ -63,6 +56,7 @@ pub(crate) struct Plan {
     scope: Scope,
     base: Option<Base>,
     folder: Folder,
+    needs_users: bool,
 }
 
 impl Plan {
@@ -73,6 +67,13 @@ impl Plan {
         options: &Options,
     ) -> Result<Self> {
         let scope = Scope::of(client, options).await?;
+        let caller = persist(options, || client.whoami()).await?;
+        // A tenant can back up no more than its own keyspaces, and its home names one.
+        let has_home_only =
+            caller.roles.is_some_and(|roles| !roles.backup && !roles.home.is_empty());
+        if client.keyspace_name().is_none() && !has_home_only {
+            check_alone(&scope.keyspace.name, confirmed_names(client, options).await?)?;
+        }
         if scope.is_closed(options).await? {
             let message =
                 "a backup is being restored into the keyspace: finish or abort that restore first";
@@ -82,7 +83,24 @@ impl Plan {
             Some(base) => Some(Base::read(base, &scope).await?),
             None => None,
         };
-        Ok(Plan { scope, base, folder: blocking(move || folder.make()).await? })
+        let folder = blocking(move || folder.make()).await?;
+        Ok(Plan { scope, base, folder, needs_users: !caller.user.is_empty() })
+    }
+
+    /// Takes the backup from a source of its own.
+    pub(crate) async fn run(&self, client: &RaftKVClient, options: &Options) -> Result<Manifest> {
+        let (name, shards) = (&self.scope.keyspace.name, self.scope.shards().count());
+        let mut source = Source::open(client, Some(name), shards, options).await?;
+        loop {
+            let outcome = self.write(&source, options).await;
+            if source.is_lost() {
+                let folder = self.folder.clone();
+                blocking(move || folder.clear()).await?;
+            }
+            if !source.finish_or_replace().await? {
+                return outcome;
+            }
+        }
     }
 
     pub(crate) async fn write(&self, source: &Source<'_>, options: &Options) -> Result<Manifest> {
@@ -91,6 +109,7 @@ impl Plan {
             keyspace: keyspace.clone(),
             events: events.clone(),
             created_unix_ms: source.unix_ms(),
+            needs_users: self.needs_users,
             ..empty_manifest(cluster.cluster_id.clone(), *slots)
         };
         let (folder, base) = (self.folder.clone(), self.base.clone());
@@ -108,6 +127,20 @@ impl Plan {
         warn_of_messages(&manifest, options);
         blocking(move || manifest.write(&folder)).await
     }
+}
+
+/// Refuses to leave keyspaces out.
+fn check_alone(own: &str, mut others: Vec<String>) -> Result<()> {
+    others.retain(|name| name != own);
+    let Some(first) = others.first() else { return Ok(()) };
+    let more = match others.len() - 1 {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    Err(Error::Invalid(format!(
+        "this backup would hold only keyspace {own}, and leave out {first}{more}: add \
+         --all-keyspaces, or --keyspace {own} if that is intended"
+    )))
 }
 
 pub(crate) fn now_unix_ms() -> u64 {
@@ -128,6 +161,7 @@ pub(crate) fn empty_manifest(cluster_id: String, slots: u32) -> Manifest {
         keyspace: KeyspaceSettings::default(),
         events: None,
         consistency: None,
+        needs_users: false,
     }
 }
 
@@ -152,10 +186,10 @@ impl Base {
                 )));
             }
         }
-        Ok(Base {
-            folder,
-            parts: if manifest.may_lack_mail() { Vec::new() } else { manifest.parts },
-        })
+        // A lower level's parts may lack outcomes.
+        let may_lack_rows =
+            manifest.may_lack_mail() || manifest.feature_level < level_of(&new.cluster).number();
+        Ok(Base { folder, parts: if may_lack_rows { Vec::new() } else { manifest.parts } })
     }
 
     /// Removes and returns the part with these slots at exactly this position, if there is one.
@@ -180,14 +214,14 @@ struct Backup<'a> {
     manifest: Manifest,
 }
 
-impl Backup<'_> {
+impl<'a> Backup<'a> {
     /// Adds the shard that owns a slot. It adds nothing if the shard's file in the base is damaged; the
     /// next call reads the shard from the cluster then.
     async fn add_shard(&mut self, slot: u32) -> Result<()> {
-        let name = format!("slots-{slot:05}.rows");
-        let (folder, stale) = (self.folder.clone(), name.clone());
-        blocking(move || folder.discard(&stale)).await?;
-        let (mut visit, unchanged) = self.visit(slot).await?;
+        let names = ["rows", "outcomes"].map(|kind| format!("slots-{slot:05}.{kind}"));
+        let (folder, stale) = (self.folder.clone(), names.clone());
+        blocking(move || stale.iter().try_for_each(|name| folder.discard(name))).await?;
+        let (visit, unchanged) = self.visit(slot).await?;
         if visit.position.restoring.is_some() {
             return Err(Error::Refused(format!(
                 "a backup is being restored into shard {}: finish or abort that restore first",
@@ -206,10 +240,7 @@ impl Backup<'_> {
                 };
                 part
             }
-            None => {
-                let (written, has_messages) = self.write_rows(&mut visit, name).await?;
-                Part { has_messages, ..part_of(visit.position, plugin, ranges_of(&slots), written) }
-            }
+            None => self.write_part(visit, plugin, names).await?,
         };
         self.manifest.feature_level = self.manifest.feature_level.max(level);
         self.manifest.parts.push(part);
@@ -220,7 +251,7 @@ impl Backup<'_> {
 
     /// Visits the shard that owns a slot. If the base has the shard as it is, gives the base's folder and
     /// part, and asks for no rows.
-    async fn visit(&mut self, slot: u32) -> Result<(Visit, Option<(Folder, Part)>)> {
+    async fn visit(&mut self, slot: u32) -> Result<(Visit<'a>, Option<(Folder, Part)>)> {
         if let Some(base) = &mut self.base {
             let visit = self.walk.look(self.admin, slot).await?;
             if let Some(unchanged) = base.take(&visit.position, &ranges_of(&visit.slots)) {
@@ -229,36 +260,55 @@ impl Backup<'_> {
         }
         let mut request = self.walk.request(slot, ShardContent::Rows);
         request.bytes_per_second = self.options.bytes_per_second;
+        request.with_outcomes = true;
         Ok((self.walk.visit(self.admin, request).await?, None))
     }
 
-    /// Also returns whether there were mail rows.
-    async fn write_rows(
+    /// Writes a shard's rows, and its outcomes if it has any, into files with these names.
+    async fn write_part(
         &self,
-        visit: &mut Visit,
-        name: String,
-    ) -> Result<((FileSum, Digests), bool)> {
-        let folder = self.folder.clone();
-        let mut writer = blocking(move || RowWriter::create(&folder, &name)).await?;
-        let (mut received, mut bytes, mut has_mail) = (Received::default(), self.bytes(), false);
+        mut visit: Visit<'_>,
+        plugin: PluginInfo,
+        [of_rows, of_outcomes]: [String; 2],
+    ) -> Result<Part> {
+        let create = |name: &str| {
+            let (folder, name) = (self.folder.clone(), name.to_owned());
+            blocking(move || RowWriter::create(&folder, &name))
+        };
+        let push = |mut writer: RowWriter, slot, rows: Bytes| {
+            blocking(move || writer.push(slot, &rows).map(|()| writer))
+        };
+        let (mut writer, mut outcomes) = (create(&of_rows).await?, None);
+        let (mut received, mut bytes, mut has_messages) =
+            (Received::default(), self.bytes(), false);
         let (done, total) = self.walk.counts();
-        while let Some(message) = visit.stream.next().await? {
+        while let Some(message) = visit.next().await? {
             let (slot, rows) = (message.slot, message.rows);
+            if message.are_outcomes {
+                let own = match outcomes {
+                    Some(own) => own,
+                    None => create(&of_outcomes).await?,
+                };
+                outcomes = Some(push(own, slot, rows).await?);
+                continue;
+            }
             bytes += rows.len() as u64;
-            has_mail |= slot & MAIL_MARK != 0;
+            has_messages |= slot & MAIL_MARK != 0;
             if !rows.is_empty() {
-                writer = blocking(move || writer.push(slot, &rows).map(|()| writer)).await?;
+                writer = push(writer, slot, rows).await?;
             }
             if let Some(digest) = message.digest {
                 received.note(slot, digest);
             }
             self.options.report(Stage::Reading, bytes, (done + received.slots(), total));
         }
-        let (file, digests) = blocking(move || writer.finish()).await?;
-        if received.of(&visit.slots)? != digests {
+        let written = blocking(move || writer.finish()).await?;
+        if received.of(&visit.slots)? != written.1 {
             return Err(Error::bad_response("with rows that do not match their checksums"));
         }
-        Ok(((file, digests), has_mail))
+        let outcomes = blocking(move || outcomes.map(RowWriter::finish).transpose()).await?;
+        let part = part_of(visit.position, plugin, ranges_of(&visit.slots), written);
+        Ok(Part { has_messages, outcomes: outcomes.map(|(file, _)| file), ..part })
     }
 
     /// Fetches a module now: the cluster may forget it once the shard runs another.
@@ -288,7 +338,7 @@ fn adopt(base: &Folder, folder: &Folder, part: Part) -> Result<Option<Part>> {
     if files::check_part(base, &part, &mut |_| {}).is_err() {
         return Ok(None);
     }
-    folder.link_or_copy(base, &part.file)?;
+    part.files().try_for_each(|file| folder.link_or_copy(base, file))?;
     Ok(Some(Part { unchanged: true, ..part }))
 }
 
@@ -315,6 +365,7 @@ pub(crate) fn part_of(
         digests: digests.into_iter().map(SlotSum::of).collect(),
         config: shard.config.into(),
         has_messages: false,
+        outcomes: None,
     }
 }
 

@@ -1,4 +1,4 @@
-//! The state that a backup reads: a consistent cut that the nodes have pinned, or else the latest.
+//! The state that a backup reads: a consistent cut that the nodes have pinned, or the latest if no pause is allowed.
 //!
 //! *Invariant:* a backup never mixes two sources. If one is lost, its files are discarded.
 
@@ -29,8 +29,6 @@ use crate::{
 
 /// The longest pause that nodes allow, and the default.
 pub const MAX_PAUSE: Duration = Duration::from_secs(1);
-/// Attempts go on for longer than the 10 s in which the nodes' budget for pauses refills.
-const TRIED_FOR: Duration = Duration::from_secs(12);
 const LEAST_ATTEMPTS: u32 = 3;
 const MOST_LOSSES: u32 = 3;
 /// A lease lasts 30 s.
@@ -64,13 +62,13 @@ pub(crate) fn warn_of_moments<'a>(all: impl IntoIterator<Item = &'a Manifest>, o
     all.into_iter().for_each(|manifest| warn_of_messages(manifest, options));
 }
 
-/// Warns of a backup that has messages and is not one moment, even if no pause was allowed.
+/// Warns of a backup that has messages and is not one moment.
 pub(crate) fn warn_of_messages(manifest: &Manifest, options: &Options) {
     let is_torn = manifest.consistency.as_ref().is_some_and(|record| !record.one_moment);
     if is_torn && manifest.has_messages() {
         options.warn(&format!(
             "keyspace {} uses messages and its backup is not one moment, so a restore may lose a \
-             message or repeat its effect: take backups with --require-one-moment",
+             message or repeat its effect: take backups without --no-pause",
             manifest.keyspace.name
         ));
     }
@@ -80,8 +78,8 @@ enum State {
     /// A single shard's snapshot is one moment without a pause.
     OneShard,
     Cut(Cut),
-    /// Each shard is read as it is at its turn, for this reason.
-    Latest(String),
+    /// No pause is allowed, so each shard is read as it is at its turn.
+    Latest,
 }
 
 struct Cut {
@@ -140,12 +138,14 @@ impl<'a> Source<'a> {
         }
         let Some(loss) = self.loss.take() else { return Ok(false) };
         self.losses += 1;
+        if self.losses >= MOST_LOSSES {
+            return Err(Error::NotOneMoment(format!(
+                "it was begun {MOST_LOSSES} times, and {loss}"
+            )));
+        }
         self.options.warn(&format!("the backup starts again: {loss}"));
         self.names = self.list().await?;
-        self.state = match self.losses < MOST_LOSSES && loss != OUT_OF_REACH {
-            true => self.take().await?,
-            false => self.without_cut(loss)?,
-        };
+        self.state = self.take().await?;
         Ok(true)
     }
 
@@ -154,15 +154,9 @@ impl<'a> Source<'a> {
         if let State::Cut(cut) = &self.state { cut.unix_ms } else { now_unix_ms() }
     }
 
-    /// Notes that a keyspace was deleted before it was read. Where keyspaces come and go all the time,
-    /// starting again would never end in a cut.
-    pub(crate) fn leave_out(&self, keyspace: &str) -> Result<()> {
-        let reason = format!("keyspace {keyspace} was deleted during the backup");
-        if self.options.requires_one_moment {
-            return Err(self.lose(reason));
-        }
-        self.options.warn(&format!("{reason}, and is left out"));
-        Ok(())
+    /// Whether starting again would give a cut, which unlike this state outlasts a stream.
+    pub(crate) fn could_be_cut(&self) -> bool {
+        matches!(self.state, State::OneShard) && !self.options.max_pause.is_zero()
     }
 
     pub(crate) fn is_lost(&self) -> bool {
@@ -196,12 +190,13 @@ impl<'a> Source<'a> {
         let (one_moment, reason) = match &self.state {
             State::OneShard if parts > 1 => return Err(self.lose("the shard was split".to_owned())),
             State::OneShard | State::Cut(_) => (true, String::new()),
-            State::Latest(reason) => (false, reason.clone()),
+            State::Latest => (false, "no pause was allowed".to_owned()),
         };
         Ok(Consistency { one_moment, pause_micros: self.pause_micros, reason })
     }
 
-    fn lose(&self, reason: String) -> Error {
+    /// Gives the state up, so that the backup starts again.
+    pub(crate) fn lose(&self, reason: String) -> Error {
         Error::Refused(self.loss.get_or_init(|| reason).clone())
     }
 
@@ -214,18 +209,20 @@ impl<'a> Source<'a> {
 
     async fn take(&mut self) -> Result<State> {
         if self.options.max_pause.is_zero() {
-            return self.without_cut("no pause was allowed".to_owned());
+            return Ok(State::Latest);
         }
-        let (until, mut attempts) = (Instant::now() + TRIED_FOR.min(self.options.patience), 0);
+        let (began, mut attempts) = (Instant::now(), 0);
         let mut pauses = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
         loop {
             attempts += 1;
             match self.attempt().await? {
                 Ok(cut) => return Ok(State::Cut(cut)),
-                Err((_, true)) if attempts < LEAST_ATTEMPTS || Instant::now() < until => {
+                Err((_, true))
+                    if attempts < LEAST_ATTEMPTS || began.elapsed() < self.options.patience =>
+                {
                     pauses.wait().await
                 }
-                Err((reason, _)) => return self.without_cut(reason),
+                Err((reason, _)) => return Err(Error::NotOneMoment(reason)),
             }
         }
     }
@@ -267,20 +264,6 @@ impl<'a> Source<'a> {
             }
         }
         Ok(Ok(Cut { id: taken.cut, unix_ms, modules, _renewing: renewing }))
-    }
-
-    fn without_cut(&self, reason: String) -> Result<State> {
-        match self.options.requires_one_moment {
-            true => Err(Error::Refused(format!(
-                "the backup cannot be one moment, which is required: {reason}"
-            ))),
-            false => {
-                if !self.options.max_pause.is_zero() {
-                    self.options.warn(&format!("{NOT_ONE_MOMENT}: {reason}"));
-                }
-                Ok(State::Latest(reason))
-            }
-        }
     }
 
     async fn release(&self, cut: u64) {

@@ -40,6 +40,9 @@ pub enum Error {
     /// The cluster, or the base of an incremental backup, does not meet a precondition.
     #[error("{0}")]
     Refused(String),
+    /// The shards could not be read at one moment within [`Options::patience`](crate::Options::patience).
+    #[error("the backup cannot be one moment: {0}")]
+    NotOneMoment(String),
     /// The cluster's rows are not those of the backup.
     #[error(
         "the cluster differs from the backup in {slots} of its slots, first in slot {first}: its \

@@ -2,7 +2,7 @@
 //!
 //! A file of rows is a sequence of blocks in the order of their slots. Each is the slot and the length of
 //! the block, 4 bytes each and little endian, then rows as [`raft_kv_proto::rows`] encodes them.
-//! A block's slot keeps its mark for mail rows.
+//! A block's slot keeps its mark for mail rows. A file of outcomes has the same form.
 
 use std::{
     io::{Read, Write},
@@ -137,9 +137,13 @@ impl RowReader {
     }
 }
 
-/// Checks the file of a part against the manifest: its length, its checksum, and the digests of its
-/// rows. `read` is told the length of each block.
+/// Checks the files of a part against the manifest: their lengths, their checksums, and the digests of the
+/// rows. `read` is told the length of each block of rows.
 pub(crate) fn check_part(folder: &Folder, part: &Part, read: &mut dyn FnMut(u64)) -> Result<()> {
+    if let Some(file) = &part.outcomes {
+        let mut reader = RowReader::open(folder, file)?;
+        while reader.next_block()?.is_some() {}
+    }
     let (mut reader, mut digests) = (RowReader::open(folder, &part.file)?, Digests::new());
     while let Some((slot, block)) = reader.next_block()? {
         let (plain, is_mail) = split_mail_mark(slot);

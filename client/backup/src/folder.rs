@@ -292,6 +292,7 @@ fn is_of_backup(name: &str) -> bool {
     };
     [manifest::FILE, set::INDEX, DRAFT].contains(&name)
         || has_digits("slots-", 5, 10, ".rows")
+        || has_digits("slots-", 5, 10, ".outcomes")
         || has_digits("", 64, 16, ".wasm")
 }
 

@@ -7,7 +7,7 @@
 //! # async fn example() -> Result<(), raft_kv_backup::Error> {
 //! let options = Options::new().rate(50 << 20);
 //! let old = RaftKVClient::new("http://10.0.0.1:5001").await?;
-//! let manifest = raft_kv_backup::create(&old, "monday".as_ref(), None, &options).await?;
+//! let manifest = raft_kv_backup::create(&old.keyspace("default"), "monday".as_ref(), None, &options).await?;
 //! println!("{} rows", manifest.totals.rows);
 //! let new = RaftKVClient::new("http://10.0.1.1:5001").await?;
 //! raft_kv_backup::restore(&new, "monday".as_ref(), &options).await?;
@@ -50,6 +50,7 @@ mod series;
 mod set;
 mod store;
 mod verify;
+mod visit;
 mod walk;
 mod writer;
 
@@ -62,14 +63,13 @@ pub use keys::{Identities, Recipients};
 pub use list::{Listed, State, describe, list, verify_stored};
 pub use manifest::{
     Checksum, FORMAT, FileSum, KEYSPACE_FORMAT, KeyspaceSettings, MESSAGES_FORMAT, Manifest,
-    Module, Part, SlotSum, Totals,
+    Module, Part, SlotSum, Totals, USERS_AND_OUTCOMES_FORMAT,
 };
 pub use options::{Options, Progress, Stage};
 pub use restore::{abort_restore, restore};
-pub use scope::keyspace_names;
 pub use series::{Added, Series};
 pub use set::{
-    Restored, compare_all, create_all, is_set, read_users, restore_all, restore_auth,
+    Restored, SetRestore, compare_all, create_all, is_set, read_users, restore_all, restore_auth,
     restore_users, verify_all,
 };
 pub use verify::{compare, verify};

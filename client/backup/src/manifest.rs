@@ -28,6 +28,8 @@ pub const FORMAT: u32 = 1;
 pub const KEYSPACE_FORMAT: u32 = 2;
 /// The format of a backup with rows of messages. Number 3 is taken by the outline of an encrypted backup.
 pub const MESSAGES_FORMAT: u32 = 4;
+/// The format of a backup that [needs users](Manifest::needs_users), or has [outcomes](Part::outcomes).
+pub const USERS_AND_OUTCOMES_FORMAT: u32 = 5;
 
 pub(crate) const FILE: &str = "manifest.json";
 
@@ -43,7 +45,7 @@ pub struct Checksum(pub u64);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Manifest {
-    /// [`FORMAT`], [`KEYSPACE_FORMAT`] or [`MESSAGES_FORMAT`].
+    /// [`FORMAT`], [`KEYSPACE_FORMAT`], [`MESSAGES_FORMAT`] or [`USERS_AND_OUTCOMES_FORMAT`].
     pub format: u32,
     /// The checksum of the rest of the manifest. It names the backup.
     pub id: Checksum,
@@ -71,6 +73,9 @@ pub struct Manifest {
     /// Whether it is one moment; none if an earlier release took it. The id does not cover it either.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consistency: Option<Consistency>,
+    /// Whether the source checked users. Releases up to 0.3.0 do not record it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_users: bool,
 }
 
 /// A keyspace's name and quotas.
@@ -149,6 +154,9 @@ pub struct Part {
     /// Whether it has rows of messages: waiting ones, dead letters, or the record of those that ran.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_messages: bool,
+    /// The file of the outcomes that it kept for retries, if there were any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outcomes: Option<FileSum>,
 }
 
 /// A file of a backup.
@@ -264,6 +272,9 @@ impl Manifest {
     }
 
     fn least_format(&self) -> u32 {
+        if self.needs_users || self.parts.iter().any(|part| part.outcomes.is_some()) {
+            return USERS_AND_OUTCOMES_FORMAT;
+        }
         if self.has_messages() {
             return MESSAGES_FORMAT;
         }
@@ -279,7 +290,7 @@ impl Manifest {
 
     pub(crate) fn files(&self) -> impl Iterator<Item = &FileSum> {
         let modules = self.plugins.iter().map(|module| &module.file);
-        self.parts.iter().map(|part| &part.file).chain(modules)
+        self.parts.iter().flat_map(Part::files).chain(modules)
     }
 
     fn own_checksum(&self) -> Checksum {
@@ -334,9 +345,9 @@ pub(crate) fn parse_json<T: de::DeserializeOwned>(path: &Path, text: &str) -> Re
     }
     let malformed = |error| Error::damaged(path, format!("is malformed ({error})"));
     let Format { format } = serde_json::from_str(text).map_err(malformed)?;
-    if ![FORMAT, KEYSPACE_FORMAT, MESSAGES_FORMAT].contains(&format) {
+    if ![FORMAT, KEYSPACE_FORMAT, MESSAGES_FORMAT, USERS_AND_OUTCOMES_FORMAT].contains(&format) {
         let problem = format!(
-            "has format {format}, and this program reads {FORMAT}, {KEYSPACE_FORMAT} and {MESSAGES_FORMAT}: use a newer one"
+            "has format {format}, and this program reads {FORMAT} to {USERS_AND_OUTCOMES_FORMAT}: use a newer one"
         );
         return Err(Error::damaged(path, problem));
     }
@@ -365,6 +376,10 @@ impl Default for KeyspaceSettings {
 }
 
 impl Part {
+    pub(crate) fn files(&self) -> impl Iterator<Item = &FileSum> {
+        [&self.file].into_iter().chain(&self.outcomes)
+    }
+
     pub(crate) fn holds(&self, slot: u32) -> bool {
         self.slots.iter().any(|[start, end]| (*start..*end).contains(&slot))
     }

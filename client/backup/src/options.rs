@@ -25,7 +25,7 @@ pub struct Options {
     pub(crate) bytes_per_second: u64,
     pub(crate) patience: Duration,
     pub(crate) max_pause: Duration,
-    pub(crate) requires_one_moment: bool,
+    pub(crate) allows_open: bool,
     pub(crate) recipients: Option<Recipients>,
     pub(crate) identities: Option<Identities>,
     pub(crate) machine_credentials: bool,
@@ -70,7 +70,7 @@ impl Options {
             bytes_per_second: 0,
             patience: DEFAULT_PATIENCE,
             max_pause: MAX_PAUSE,
-            requires_one_moment: false,
+            allows_open: false,
             recipients: None,
             identities: None,
             machine_credentials: false,
@@ -99,9 +99,10 @@ impl Options {
         self
     }
 
-    /// Sets whether a backup fails if it cannot be one moment. By default it is taken with a warning.
-    pub fn require_one_moment(mut self, is_required: bool) -> Self {
-        self.requires_one_moment = is_required;
+    /// Sets whether the backup of a cluster that checks users may be restored where a node checks none, and so
+    /// serves the data to anyone. By default that is refused.
+    pub fn allow_open(mut self, is_allowed: bool) -> Self {
+        self.allows_open = is_allowed;
         self
     }
 

@@ -1,10 +1,10 @@
 //! Restoring a backup into a new or empty keyspace.
 //!
-//! 1. The files are verified. The keyspace is created closed if need be (`keyspace`), and must have room (`fit`).
+//! 1. The files are verified, and the cluster must check users if the source did. The keyspace is created closed if need be (`keyspace`), and must have room (`fit`).
 //! 2. Each shard gets the plugin of its slots while it is empty, and is closed to clients (`prepare`).
 //! 3. The rows go through the shards' logs (`rows`).
 //! 4. The shards' rows are read back and compared with the manifest.
-//! 5. The keyspace gets its quotas. All shards are sealed, and then opened.
+//! 5. The keyspace gets its quotas. All shards are sealed, get the outcomes that were kept for retries, and are opened.
 //!
 //! The client keeps no state. The shards' records and the digests of their slots say how far a restore
 //! got, so running it again goes on from there.
@@ -57,12 +57,31 @@ struct Restore<'a> {
 /// # Errors
 /// [`Error::Damaged`] before the cluster is asked anything. [`Error::Refused`] if the keyspace has data or
 /// another number of slots, if the feature level is too low, if a node has no room for its rows, or if
-/// another backup is being restored there.
+/// another backup is being restored there. Also if the backup [needs users](Manifest::needs_users) and a node
+/// checks none, unless [`Options::allow_open`] is set.
 pub async fn restore(client: &RaftKVClient, folder: &Path, options: &Options) -> Result<Manifest> {
     let (folder, manifest) = verify_in(Folder::at(folder, options)?, options).await?;
+    if manifest.needs_users {
+        check_protected(client, options).await?;
+    }
     warn_of_moments([&manifest], options);
     restore_verified(client, &folder, &manifest, options).await?;
     Ok(manifest)
+}
+
+/// Refuses a cluster in which a node serves anyone. The nodes refuse each step too, but by then the keyspace exists.
+pub(crate) async fn check_protected(client: &RaftKVClient, options: &Options) -> Result<()> {
+    if options.allows_open {
+        return Ok(());
+    }
+    let users = client.admin().users();
+    let open = persist(options, || users.confirm()).await?.confirmation.unwrap_or_default().open;
+    let Some(node) = open.first() else { return Ok(()) };
+    Err(Error::Refused(format!(
+        "the backup is of a cluster that checks users, and node {node} would serve its data to \
+         anyone: add --users if it is a set with replicated users, or turn authentication on first, \
+         or add --allow-open if that is intended"
+    )))
 }
 
 pub(crate) async fn restore_verified(
@@ -86,9 +105,10 @@ pub(crate) async fn restore_verified(
     }
     options.report(Stage::Opening, 0, (0, 0));
     restore.set_quotas().await?;
-    take_step(&restore.scope.admin, Step::Seal, &shards, options).await?;
+    restore.take_step(Step::Seal, &shards).await?;
+    restore.write_outcomes(&shards).await?;
     restore.scope.open(options).await?;
-    take_step(&restore.scope.admin, Step::Open, &shards, options).await
+    restore.take_step(Step::Open, &shards).await
 }
 
 /// Closes the keyspace that a backup was taken of, if it exists, ahead of its turn in a set.
@@ -146,7 +166,7 @@ pub async fn abort_restore(client: &RaftKVClient, options: &Options) -> Result<u
         return Err(Error::Refused(message.to_owned()));
     }
     let was_marked = scope.open(options).await?;
-    take_step(&scope.admin, Step::Abort, &shards, options).await?;
+    send_steps(&scope.admin, &steps_for(Step::Abort, &shards), options).await?;
     let was_closed = |shard: &&ShardPosition| {
         shard.restoring.is_some() || (was_marked && shard.restored_from.is_none())
     };
@@ -154,6 +174,17 @@ pub async fn abort_restore(client: &RaftKVClient, options: &Options) -> Result<u
 }
 
 impl Restore<'_> {
+    /// Whether the nodes are to refuse a step while one of them checks no users.
+    fn needs_users(&self) -> bool {
+        self.manifest.needs_users && !self.options.allows_open
+    }
+
+    async fn take_step(&self, step: Step, shards: &[ShardPosition]) -> Result<()> {
+        let mut requests = steps_for(step, shards);
+        requests.iter_mut().for_each(|request| request.needs_users = self.needs_users());
+        send_steps(&self.scope.admin, &requests, self.options).await
+    }
+
     /// The digests of what the shards hold. The rate applies only if other keyspaces share the nodes.
     /// Shards that were opened count as complete: clients may have written to them since.
     async fn read_back(&self, shards: &[ShardPosition]) -> Result<Digests> {
@@ -172,13 +203,8 @@ impl Restore<'_> {
     }
 }
 
-/// Sends a step to those of `shards` that are being restored.
-async fn take_step(
-    admin: &Admin,
-    step: Step,
-    shards: &[ShardPosition],
-    options: &Options,
-) -> Result<()> {
+/// A step for each of `shards` that is being restored.
+fn steps_for(step: Step, shards: &[ShardPosition]) -> Vec<RestoreShardRequest> {
     let mut requests = Vec::new();
     for shard in shards.iter().filter(|shard| !(step == Step::Seal && shard.is_sealed)) {
         if let Some(backup) = shard.restoring {
@@ -186,7 +212,7 @@ async fn take_step(
             requests.push(message!(RestoreShardRequest { group, backup, step }));
         }
     }
-    send_steps(admin, &requests, options).await
+    requests
 }
 
 /// The first shard goes ahead alone. The others take their generation from it, and its log decides

@@ -112,16 +112,7 @@ impl Scope {
     }
 }
 
-/// The names of the keyspaces that serve, in order, as far as the node asked knows.
-///
-/// # Errors
-/// [`Error::Cluster`].
-pub async fn keyspace_names(client: &RaftKVClient, options: &Options) -> Result<Vec<String>> {
-    let admin = client.admin();
-    persist(options, || admin.keyspaces()).await.map(serving_names)
-}
-
-/// [`keyspace_names`], confirmed by the meta group.
+/// The names of the keyspaces that serve, in order, confirmed by the meta group.
 pub(crate) async fn confirmed_names(
     client: &RaftKVClient,
     options: &Options,

@@ -158,7 +158,7 @@ impl Series {
 /// Whether a set has failed for the state of a keyspace, and not for its files.
 fn is_of_one_keyspace(error: &Error) -> bool {
     let Error::InKeyspace { cause, .. } = error else { return false };
-    matches!(**cause, Error::Cluster(_) | Error::Refused(_))
+    matches!(**cause, Error::Cluster(_) | Error::Refused(_) | Error::NotOneMoment(_))
 }
 
 /// The time in the name of a series' backup, in milliseconds since 1970; none for other names.

@@ -1,16 +1,17 @@
 //! A backup set: one backup for each keyspace of a cluster, in sub-folders with their names.
 
 mod index;
+mod restore;
 mod users;
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
 use raft_kv_client::RaftKVClient;
 use raft_kv_proto::keyspace::check_keyspace_name;
 
 use crate::{
     create::Plan,
-    cut::{Source, warn_of_moments},
+    cut::Source,
     error::{Error, Result},
     files::blocking,
     folder::Folder,
@@ -18,31 +19,21 @@ use crate::{
     options::Options,
     outline::Outline,
     patience::persist,
-    restore::{close_existing, is_pending, restore_verified},
-    scope::{Scope, confirmed_names, supported},
+    scope::{confirmed_names, supported},
     verify::{compare, verify_in},
 };
 pub use index::is_set;
 pub(crate) use index::{FILE as INDEX, has_index, user_count};
+pub use restore::{Restored, SetRestore, restore_all};
 use users::StoredUsers;
 pub use users::{read_users, restore_auth, restore_users};
 
-/// A keyspace after [`restore_all`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Restored {
-    /// Its backup.
-    pub manifest: Manifest,
-    /// Whether an earlier run had restored it. It then keeps the changes since.
-    pub was_skipped: bool,
-}
-
-/// Backs up all keyspaces at one moment, each into a sub-folder as [`create`](crate::create()) does. A keyspace
-/// that is deleted meanwhile may be left out. `base` is a set, or the backup of one keyspace.
+/// Backs up all keyspaces at one moment, each into a sub-folder as [`create`](crate::create()) does. If a keyspace
+/// is deleted before its turn, the backup starts again. `base` is a set, or the backup of one keyspace.
 /// The set also has the replicated users; see [`read_users`].
 ///
 /// # Errors
-/// [`Error::InKeyspace`] for the first keyspace that fails. The others are still backed up while the
+/// [`Error::InKeyspace`] for the first keyspace that fails, or else [`Error::NotOneMoment`]. The others are still backed up while the
 /// cluster answers, and their sub-folders can be used one by one. The folder is then no set.
 pub async fn create_all(
     client: &RaftKVClient,
@@ -60,58 +51,90 @@ pub async fn create_all(
     confirmed_names(client, options).await?;
     let folder = Folder::at(folder, options)?;
     let folder = blocking(move || folder.make()).await?;
-    let mut source = Source::open(client, None, shards, options).await?;
-    let manifests = loop {
-        let outcome = write_each(client, &source, &folder, &bases, options).await;
-        if source.is_lost() {
-            for name in &source.names {
-                let own = folder.child(name);
-                blocking(move || own.remove()).await?;
-            }
-        }
-        if !source.finish_or_replace().await? {
-            break outcome?;
-        }
+    let set = NewSet { client, folder: &folder, bases, options };
+    let manifests = match set.write_at_one_moment(shards).await {
+        Err(error @ Error::NotOneMoment(_)) => return set.write_one_by_one().await.and(Err(error)),
+        written => written?,
     };
     // Last, so that they have the most revocations.
     let users = StoredUsers::fetch(client, options).await?;
     blocking(move || index::write(&folder, &manifests, users).map(|()| manifests)).await
 }
 
-async fn write_each(
-    client: &RaftKVClient,
-    source: &Source<'_>,
-    folder: &Folder,
-    bases: &[(String, Folder)],
-    options: &Options,
-) -> Result<Vec<Manifest>> {
-    if source.names.iter().any(|name| check_keyspace_name(name).is_err()) {
-        return Err(Error::bad_response("with a malformed name of a keyspace"));
-    }
-    let (mut manifests, mut failure) = (Vec::new(), None);
-    for name in &source.names {
-        let base = bases.iter().find(|(keyspace, _)| keyspace == name);
-        let (base, own) = (base.map(|(_, base)| base.clone()), folder.child(name));
-        let written = async {
-            let plan = Plan::new(&client.keyspace(name), own.clone(), base, options).await?;
-            plan.write(source, options).await
-        };
-        match written.await {
-            Ok(manifest) => manifests.push(manifest),
-            Err(error) if source.is_lost() => return Err(error),
-            Err(error) if confirmed_names(client, options).await?.contains(name) => {
-                // An empty folder would pass for a backup.
-                blocking(move || own.remove_if_empty()).await;
-                failure.get_or_insert(Error::in_keyspace(name)(error));
+/// A set that is being written.
+struct NewSet<'a> {
+    client: &'a RaftKVClient,
+    folder: &'a Folder,
+    bases: Vec<(String, Folder)>,
+    options: &'a Options,
+}
+
+impl NewSet<'_> {
+    async fn write_at_one_moment(&self, shards: usize) -> Result<Vec<Manifest>> {
+        let mut source = Source::open(self.client, None, shards, self.options).await?;
+        loop {
+            let outcome = self.write_each(&source.names, Some(&source)).await;
+            if source.is_lost() {
+                for name in &source.names {
+                    let own = self.folder.child(name);
+                    blocking(move || own.remove()).await?;
+                }
             }
-            // The keyspace was deleted. The index will not name its files, so they do no harm if they stay.
-            Err(_) => {
-                drop(blocking(move || own.remove()).await);
-                source.leave_out(name)?;
+            if !source.finish_or_replace().await? {
+                return outcome;
             }
         }
     }
-    failure.map_or(Ok(manifests), Err)
+
+    /// Backs up each keyspace at a moment of its own, so that a broken one does not keep the others from their backups.
+    async fn write_one_by_one(&self) -> Result<Vec<Manifest>> {
+        let names = confirmed_names(self.client, self.options).await?;
+        self.write_each(if names.len() > 1 { &names } else { &[] }, None).await
+    }
+
+    async fn write_each(
+        &self,
+        names: &[String],
+        source: Option<&Source<'_>>,
+    ) -> Result<Vec<Manifest>> {
+        if names.iter().any(|name| check_keyspace_name(name).is_err()) {
+            return Err(Error::bad_response("with a malformed name of a keyspace"));
+        }
+        let (mut manifests, mut failure) = (Vec::new(), None);
+        for name in names {
+            let own = self.folder.child(name);
+            match self.write(name, source).await {
+                Ok(manifest) => manifests.push(manifest),
+                Err(error) if source.is_some_and(Source::is_lost) => return Err(error),
+                Err(error) if confirmed_names(self.client, self.options).await?.contains(name) => {
+                    // An empty folder would pass for a backup.
+                    blocking(move || own.remove_if_empty()).await;
+                    failure.get_or_insert(Error::in_keyspace(name)(error));
+                }
+                Err(_) => {
+                    // Its data may have moved to a keyspace that the source has in an earlier state.
+                    if let Some(source) = source {
+                        return Err(
+                            source.lose(format!("keyspace {name} was deleted during the backup"))
+                        );
+                    }
+                    blocking(move || own.remove()).await?;
+                }
+            }
+        }
+        failure.map_or(Ok(manifests), Err)
+    }
+
+    async fn write(&self, name: &str, source: Option<&Source<'_>>) -> Result<Manifest> {
+        let base = self.bases.iter().find(|(keyspace, _)| keyspace == name);
+        let (base, client) = (base.map(|(_, base)| base.clone()), self.client.keyspace(name));
+        let plan = Plan::new(&client, self.folder.child(name), base, self.options).await?;
+        match source {
+            Some(source) => plan.write(source, self.options).await,
+            // The set has waited for long enough.
+            None => plan.run(&client, &self.options.clone().patience(Duration::ZERO)).await,
+        }
+    }
 }
 
 /// [`verify`](crate::verify()) for each backup of a set, or for a single backup.
@@ -141,45 +164,6 @@ pub async fn compare_all(
         manifests.push(compared.map_err(Error::in_keyspace(&name))?);
     }
     Ok(manifests)
-}
-
-/// Restores each backup of a set into the keyspace that it was taken of. All files and all keyspaces that
-/// exist are checked first, and then closed. After a failure, call this again:
-/// it skips the keyspaces that are restored.
-///
-/// # Errors
-/// [`Error::Damaged`], or [`Error::InKeyspace`] with an error of [`restore`](crate::restore).
-pub async fn restore_all(
-    client: &RaftKVClient,
-    folder: &Path,
-    options: &Options,
-) -> Result<Vec<Restored>> {
-    let mut plan = Vec::new();
-    for (name, folder) in backups_in(folder, options).await? {
-        let (folder, manifest) = verify_in(folder, options).await?;
-        let pending = is_pending(client, &folder, &manifest, options).await;
-        let was_skipped = !pending.map_err(Error::in_keyspace(&name))?;
-        plan.push((folder, Restored { manifest, was_skipped }));
-    }
-    warn_of_moments(plan.iter().map(|(_, restored)| &restored.manifest), options);
-    // An earlier release may have finished the restore, and left the mark.
-    let skipped = Vec::from_iter(plan.iter().filter(|(_, restored)| restored.was_skipped));
-    for (_, restored) in skipped {
-        let name = &restored.manifest.keyspace.name;
-        let scope = Scope::named(client, name, options).await.map_err(Error::in_keyspace(name))?;
-        scope.open(options).await.map_err(Error::in_keyspace(name))?;
-    }
-    let pending = Vec::from_iter(plan.iter().filter(|(_, restored)| !restored.was_skipped));
-    for (folder, Restored { manifest, .. }) in &pending {
-        let closed = close_existing(client, folder, manifest, options).await;
-        closed.map_err(Error::in_keyspace(&manifest.keyspace.name))?;
-    }
-    for (folder, Restored { manifest, .. }) in pending {
-        let name = &manifest.keyspace.name;
-        let done = restore_verified(&client.keyspace(name), folder, manifest, options).await;
-        done.map_err(Error::in_keyspace(name))?;
-    }
-    Ok(plan.into_iter().map(|(_, restored)| restored).collect())
 }
 
 /// The keyspaces and folders of the backups in a set, or of a single backup.

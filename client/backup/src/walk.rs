@@ -3,7 +3,7 @@
 //! No list of shards is trusted. The walk asks for the shard that owns the lowest slot which is not done,
 //! and takes those slots of that shard's snapshot which are not done either.
 
-use raft_kv_client::{Admin, ShardStream};
+use raft_kv_client::Admin;
 use raft_kv_proto::{
     message,
     rows::{Digest, MAIL_MARK},
@@ -16,6 +16,7 @@ use crate::{
     manifest::Digests,
     options::{Options, Stage},
     patience::Patience,
+    visit::{Reading, Visit},
 };
 
 /// The slots that are done.
@@ -25,14 +26,6 @@ pub(crate) struct Walk<'a> {
     source: Option<&'a Source<'a>>,
     /// Whether it asks for mail rows too.
     with_mail: bool,
-}
-
-/// A snapshot of one shard.
-pub(crate) struct Visit {
-    pub position: ShardPosition,
-    /// The slots that it adds to the walk, in order; at least one.
-    pub slots: Vec<u32>,
-    pub stream: ShardStream,
 }
 
 impl<'a> Walk<'a> {
@@ -71,13 +64,15 @@ impl<'a> Walk<'a> {
         })
     }
 
-    pub(crate) async fn visit(&self, admin: &Admin, request: ReadShardRequest) -> Result<Visit> {
+    pub(crate) async fn visit(
+        &self,
+        admin: &Admin,
+        request: ReadShardRequest,
+    ) -> Result<Visit<'a>> {
         let (slot, mark) = (request.slot, if self.with_mail { MAIL_MARK } else { 0 });
         let request = message!(ReadShardRequest { slot: slot | mark, ..request });
-        let (position, stream) = match self.source {
-            Some(source) => source.read_shard(admin, request).await?,
-            None => admin.read_shard(request).await?,
-        };
+        let reading = Reading { admin: admin.clone(), source: self.source, request };
+        let (position, stream) = reading.open().await?;
         let is_there = position.slots.iter().all(|range| range.end as usize <= self.done.len());
         let slots: Vec<u32> = match is_there {
             true => slots_of(&position).filter(|slot| !self.done[*slot as usize]).collect(),
@@ -86,14 +81,14 @@ impl<'a> Walk<'a> {
         if slots.first() != Some(&slot) {
             return Err(Error::bad_response("with another shard than the one asked for"));
         }
-        Ok(Visit { position, slots, stream })
+        Ok(Visit::new(reading, (position, stream), slots))
     }
 
     /// Visits the shard that owns `slot` for its position alone. The stream is read to its end: the node's
     /// audit log would show a dropped one as cancelled.
-    pub(crate) async fn look(&self, admin: &Admin, slot: u32) -> Result<Visit> {
+    pub(crate) async fn look(&self, admin: &Admin, slot: u32) -> Result<Visit<'a>> {
         let mut visit = self.visit(admin, self.request(slot, ShardContent::Position)).await?;
-        while visit.stream.next().await?.is_some() {}
+        while visit.next().await?.is_some() {}
         Ok(visit)
     }
 
@@ -191,15 +186,15 @@ async fn shard_digests(
 ) -> Result<(Vec<u32>, Digests)> {
     let mut request = walk.request(slot, ShardContent::Digests);
     request.bytes_per_second = options.bytes_per_second;
-    let Visit { slots, mut stream, .. } = walk.visit(admin, request).await?;
+    let mut visit = walk.visit(admin, request).await?;
     let (mut received, (done, total)) = (Received::default(), walk.counts());
-    while let Some(message) = stream.next().await? {
+    while let Some(message) = visit.next().await? {
         if let Some(digest) = message.digest {
             bytes += digest.bytes;
             received.note(message.slot, digest);
             options.report(Stage::Comparing, bytes, (done + received.slots(), total));
         }
     }
-    let digests = received.of(&slots)?;
-    Ok((slots, digests))
+    let digests = received.of(&visit.slots)?;
+    Ok((visit.slots, digests))
 }

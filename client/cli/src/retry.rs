@@ -102,10 +102,11 @@ impl Nature {
     }
 
     fn of_backup(error: &raft_kv_backup::Error) -> Self {
-        use raft_kv_backup::Error::{Cluster, File, InKeyspace, NotPruned};
+        use raft_kv_backup::Error::{Cluster, File, InKeyspace, NotOneMoment, NotPruned};
         match error {
             InKeyspace { cause, .. } | NotPruned { cause, .. } => Self::of_backup(cause),
             Cluster(error) => Self::of_request(error),
+            NotOneMoment(_) => Nature { may_pass: true, is_unknown: false },
             // An outage of S3 has no kind of its own.
             File { source, .. } => Nature {
                 may_pass: matches!(source.kind(), ErrorKind::Other | ErrorKind::TimedOut),

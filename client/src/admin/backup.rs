@@ -29,13 +29,20 @@ pub struct ShardStream {
     endpoint: Endpoint,
     messages: Streaming<v1::ReadShardResponse>,
     silence: Duration,
+    is_continued: bool,
 }
 
 impl ShardStream {
+    /// Whether it begins at the request's `bookmark`. A node of 0.3.0 ignores that field.
+    pub fn is_continued(&self) -> bool {
+        self.is_continued
+    }
+
     /// The next message; `None` after the last.
     ///
     /// # Errors
-    /// If the node fails or the shard changes. The snapshot is lost then.
+    /// If the node or the connection fails, or the shard changes. A request with the last message's `bookmark`
+    /// continues the stream.
     pub async fn next(&mut self) -> Result<Option<v1::ReadShardResponse>> {
         match timeout(self.silence, self.messages.message()).await {
             Ok(message) => message.map_err(|status| Error::from_call(status, &self.endpoint)),
@@ -129,10 +136,15 @@ impl Admin {
             endpoint: called.node.endpoint.clone(),
             messages: called.answer,
             silence: self.cluster.request_timeout.max(LEAST_SILENCE),
+            is_continued: false,
         };
         let missing = || Error::BadResponse { message: "without the shard's position".to_owned() };
-        let position = stream.next().await?.and_then(|first| first.position).ok_or_else(missing)?;
-        Ok((position, stream))
+        let ended = || Error::Unavailable {
+            message: "the stream of a shard ended at its start".to_owned(),
+        };
+        let first = stream.next().await?.ok_or_else(ended)?;
+        stream.is_continued = !first.bookmark.is_empty();
+        Ok((first.position.ok_or_else(missing)?, stream))
     }
 
     /// A plugin's module as it was uploaded, by its SHA-256 in hex.

@@ -120,12 +120,14 @@ use overlays::Overlays;
 pub use plugin_storage::OverlayStorage;
 pub use plugins::{ExecutorCounts, PluginFileError, PluginStore, plugin_id};
 pub use query::{Freshness, Query, QueryError, QueryReplies, QueryReply, ShardReader};
-pub use query::{RowBlock, ShardRows};
+pub use query::{RowBlock, RowKind, ShardRows};
 pub use query_storage::MAX_SCAN_TIME;
 pub use raft_kv_topology::{Refusal, ShardChange};
 use replicas::Replicas;
 use sessions::Sessions;
-pub use sessions::{MAX_KEPT_BYTES, MAX_OUTCOMES, row_after, session_cache_items};
+pub use sessions::{
+    MAX_KEPT_BYTES, MAX_OUTCOMES, row::saved::saved_outcomes, row_after, session_cache_items,
+};
 pub use shipped::{
     DEFAULT_PLUGIN, SHIPPED_PLUGINS, SHIPPED_VERSIONS, is_shipped_kv, shipped_name, shipped_plugin,
     shipped_version,

@@ -105,7 +105,7 @@ impl AdminFront {
             joins: JoinFront::new(layers),
             level: Arc::clone(level),
             users: UserFront::new(layers, &confirmations),
-            backups: BackupFront::new(layers, orders, cuts),
+            backups: BackupFront::new(layers, orders, cuts, &confirmations),
             status: StatusFront::new(layers),
             inspection: Inspection::new(layers, orders),
             scraper: Scraper::new(

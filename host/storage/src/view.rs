@@ -18,7 +18,7 @@ use rocksdb::{DBPinnableSlice, ReadOptions, Snapshot};
 use super::{
     db::{Storage, StorageError, decode_apply_state, stop_counting},
     iterator::{Row, RowIterator, bounded},
-    keys,
+    keys::{self, SessionKey},
     overlay::{RowSink, ScanBounds},
     row_cache::{CachedRow, Moment},
     write_buffer::{BufferedRows, Write},
@@ -334,6 +334,25 @@ impl ReadView {
         // the `Arc` in this view, and the returned value holds a clone of it for as long as the iterator.
         let rows = unsafe { mem::transmute::<RowIterator<'_>, RowIterator<'static>>(rows) };
         OwnedIterator { rows, _view: self.clone() }
+    }
+
+    /// Offers the rows of a slot's sessions, from one on, until `row` breaks. A key is the session, big endian.
+    pub fn scan_sessions(
+        &self,
+        from: SessionKey,
+        row: &mut RowSink<'_>,
+    ) -> Result<(), StorageError> {
+        let bounds = ScanBounds::sessions(from);
+        self.scan(&bounds, &mut |key, value| row(&key[keys::DATA_PREFIX_LEN..], value))
+    }
+
+    /// An outcome that is stored separately from its session's row.
+    pub fn outcome(
+        &self,
+        session: SessionKey,
+        sequence: u64,
+    ) -> Result<Option<Vec<u8>>, StorageError> {
+        self.get(&keys::outcome_key(session, sequence), |outcome| outcome.map(<[u8]>::to_vec))
     }
 
     /// Offers the rows within `bounds`, in order, until `row` breaks.

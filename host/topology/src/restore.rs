@@ -10,6 +10,8 @@
 //!   plugin, so no `migrate` runs over restored rows.
 //! - Rows are taken only before `Seal`, and only of the backup that `Begin` named. Writing them twice
 //!   changes nothing.
+//! - The outcomes that are kept for retries are taken only after `Seal`. An abort therefore leaves no outcome
+//!   whose effect is gone. Nodes propose them only from feature level 6 on.
 //! - A sealed restore cannot be aborted. All shards are sealed before the first is opened, so a restore
 //!   ends the same way on all of them.
 //! - `Seal` notes the backup in the shard's record, which tells an opened shard from one that replaces a
@@ -33,6 +35,8 @@ use crate::{
 /// Set in the slot of a command that carries rows. No key has such a slot, so a client cannot make such
 /// a command, and a shard that serves rejects it as not its own.
 const ROWS_MARK: u32 = 1 << 31;
+/// Set beside it if the rows are outcomes.
+const OUTCOMES_MARK: u32 = 1 << 29;
 
 /// Names the backup that a shard is restored from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +47,7 @@ pub struct BackupId(pub u64);
 pub enum RestoreStep {
     /// Closes an empty shard to clients.
     Begin(RestoreTerms),
-    /// Takes no more rows.
+    /// Takes no more rows, and begins to take outcomes.
     Seal,
     /// Serves the rows.
     Open,
@@ -76,6 +80,16 @@ impl BackupId {
     pub fn mail_command(self, slot: Slot, block: Bytes) -> Command {
         self.rows_command(Slot(slot.0 | MAIL_MARK), block)
     }
+
+    /// The same for a block of outcomes.
+    pub fn outcomes_command(self, slot: Slot, block: Bytes) -> Command {
+        self.rows_command(Slot(slot.0 | OUTCOMES_MARK), block)
+    }
+
+    /// Whether [`BackupId::outcomes_command`] made a command.
+    pub fn carries_outcomes(command: &Command) -> bool {
+        command.slot & OUTCOMES_MARK != 0
+    }
 }
 
 impl ShardDescriptor {
@@ -103,8 +117,9 @@ impl ShardDescriptor {
     /// # Errors
     /// If it is a client's command, or the shard does not take these rows.
     pub fn check_rows(&self, command: &Command) -> Result<Slot, Rejection> {
-        let slot = Slot(command.slot & !(ROWS_MARK | MAIL_MARK));
-        let taking = Phase::Restoring { backup: BackupId(command.sequence), is_sealed: false };
+        let slot = Slot(command.slot & !(ROWS_MARK | MAIL_MARK | OUTCOMES_MARK));
+        let is_sealed = BackupId::carries_outcomes(command);
+        let taking = Phase::Restoring { backup: BackupId(command.sequence), is_sealed };
         if !self.owns(slot) {
             Err(Rejection::SlotNotOwned)
         } else if command.slot & ROWS_MARK == 0 || self.phase != taking {

@@ -49,8 +49,6 @@ pub enum RestoreMark {
 }
 
 impl RestoreMark {
-    /// The view of a closed keyspace has this warning, and the quota without the mark.
-    pub const WARNING: &str = "a restore has closed it: if that was interrupted, run `restore` again, or `restore --abort`";
     const RATE_BITS: u32 = 48;
     const MAX_RATE: u64 = (1 << Self::RATE_BITS) - 1;
 

@@ -103,13 +103,14 @@ async fn a_backup_brings_its_rows_and_settings_into_a_new_or_an_empty_keyspace()
     let other = Activation::new(kv.name, kv.version).shards(["shop.1"]).limits(70_000_000, 0);
     shop.admin().change(Change::ActivatePlugin(other.config(vec![0xff]))).await.unwrap();
     assert_eq!(shell.ok(&node, "--keyspace shop backup create ~/shop").stderr, "");
-    assert_eq!([shell.manifest("default").format, shell.manifest("shop").format], [1, 2]);
+    assert_eq!([shell.manifest("default").format, shell.manifest("shop").format], [5, 5]);
     let keys = shell.keys(&node, "shop");
     assert_eq!(keys.matches("of shop").count(), 200);
 
     shell.fails(&node, "restore ~/shop", 3, "shard shop.0 has data");
     shell.fails(&node, "--keyspace default restore ~/shop", 3, "keyspace default has 256");
-    shell.fails(&node, "backup create ~/next --base ~/shop", 3, "keyspace shop, not of default");
+    let foreign = "--keyspace default backup create ~/next --base ~/shop";
+    shell.fails(&node, foreign, 3, "keyspace shop, not of default");
     shell.ok(&node, "keyspace create empty --plugin lock --slots 12 --max-rate 80000");
     shell.ok(&node, "--keyspace empty restore ~/shop");
     shell.ok(&node, "keyspace delete shop --force");
@@ -243,7 +244,7 @@ async fn a_node_without_the_meta_group_gives_no_list_for_a_backup_of_all_keyspac
 }
 
 #[test]
-fn a_backup_names_the_keyspaces_that_it_leaves_out_and_a_set_brings_all_into_a_new_cluster() {
+fn a_backup_leaves_no_keyspace_out_unless_one_is_named_and_a_set_brings_all_into_a_new_cluster() {
     let (shell, old, new) = (Shell::new(), small_node().start(), small_node().start());
     for words in [
         "keyspace create jobs --plugin queue",
@@ -255,9 +256,14 @@ fn a_backup_names_the_keyspaces_that_it_leaves_out_and_a_set_brings_all_into_a_n
     ] {
         shell.ok(&old, words);
     }
-    let nightly = shell.ok(&old, "backup create ~/nightly --output json");
-    assert!(nightly.stderr.contains("leaves out jobs, shop: add --all-keyspaces"), "{nightly:?}");
-    assert_eq!(nightly.json()[0]["keyspaces_left_out"], json!(["jobs", "shop"]));
+    shell.fails(
+        &old,
+        "backup create ~/nightly",
+        2,
+        "leave out jobs and 1 more: add --all-keyspaces",
+    );
+    assert!(!shell.path("nightly").exists());
+    shell.ok(&old, "--keyspace default backup create ~/nightly");
     let column = |node, words: &str, field: &str| {
         let lines = shell.ok(node, &format!("{words} --output json")).json();
         lines.iter().map(|line| line[field].clone()).collect::<Vec<_>>()

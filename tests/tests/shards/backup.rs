@@ -1,12 +1,14 @@
 //! Backups and restores, exports and imports.
 
 mod audit;
+mod cut_streams;
 mod expired;
 mod files;
 mod lines;
 mod lost;
 mod moment;
 mod numbers;
+mod retries;
 mod stormy;
 mod unfinished;
 

@@ -2,7 +2,9 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use raft_kv_tests::{ClusterOptions, Node, NodeOptions, files, http::RawConnection, wait_for};
+use raft_kv_tests::{
+    ClusterOptions, Node, NodeOptions, Proxy, cli, files, http::RawConnection, wait_for,
+};
 
 use crate::{module::Version, support::send};
 
@@ -80,6 +82,19 @@ fn an_upload_that_is_given_up_takes_nothing_from_the_next_one_of_the_same_module
         assert_eq!(answer.status, 200, "{}", answer.text());
         assert_eq!(stored(&node).len(), count + 2, "{:?}", stored(&node));
     }
+}
+
+#[test]
+fn an_upload_ends_behind_a_proxy_that_cuts_each_attempt_before_the_module_is_compiled() {
+    let node = NodeOptions::new().compiling_itself().shards(1);
+    let node = node.plugin_module(Version::new(1).module()).start();
+    let (proxy, file) = (Proxy::before(node.address()), node.folder().join("slow.wasm"));
+    proxy.limit(Duration::from_millis(700), u32::MAX);
+    fs::write(&file, slow(1, 60)).unwrap();
+    let words = ["--no-direct", "--timeout", "60s", "plugin", "upload", file.to_str().unwrap()];
+    let ran = cli::run(&proxy.address().to_string(), words);
+    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_eq!(node.stderr().matches("compiled plugin slow").count(), 1);
 }
 
 #[test]

@@ -98,7 +98,7 @@ fn retention_deletes_only_its_own_backups(user: &User<'_>, place: &str) {
     user.fails(
         &format!("restore {place} --before 1h {there}"),
         1,
-        "no complete backup from before",
+        "no complete backup of one moment from before",
     );
     user.ok(&format!("restore {place} --before {between} {there}"));
     assert_eq!(cli::run(&new.endpoint(), ["get", "colour"]).text(), "red\n");
@@ -215,7 +215,7 @@ fn stores_other_than_amazons_work_or_the_error_names_the_setting(user: &User<'_>
     assert_eq!(user.list(place).len(), 1);
 
     let with_bucket = format!("{}/backups", user.store.endpoint());
-    for command in ["backup create", "backup list", "backup verify", "restore"] {
+    for command in ["backup create --keyspace large", "backup list", "backup verify", "restore"] {
         let line = format!("{command} {place}");
         expect(&line, &[("AWS_ENDPOINT_URL", &with_bucket)], 3, "without the bucket's name");
     }
@@ -240,7 +240,12 @@ fn stores_other_than_amazons_work_or_the_error_names_the_setting(user: &User<'_>
         ("joined", 3, "set AWS_CHECKSUM_ALGORITHM"),
     ] {
         let variables = [("AWS_ENDPOINT_URL", &*private.url()), ("AWS_CA_BUNDLE", bundle)];
-        expect(&format!("backup create {place} --timeout 3s"), &variables, code, problem);
+        expect(
+            &format!("backup create {place} --keyspace large --timeout 3s"),
+            &variables,
+            code,
+            problem,
+        );
     }
 }
 
@@ -273,9 +278,13 @@ fn a_failed_backup_says_why_and_changes_nothing(user: &User<'_>, place: &str) {
         assert_eq!(user.store.keys("faults"), before, "{problem}");
     }
     assert!(user.metadata.accept().is_err(), "the metadata service was asked");
-    for command in
-        ["backup create", "backup create --keep 1", "backup list", "backup verify", "restore"]
-    {
+    for command in [
+        "backup create --keyspace large",
+        "backup create --keyspace large --keep 1",
+        "backup list",
+        "backup verify",
+        "restore",
+    ] {
         user.fails(&format!("{command} s3://missing/prefix"), 3, "the bucket does not exist");
     }
     user.ok(&format!("restore {older} --keyspace copy"));

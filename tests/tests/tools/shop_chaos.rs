@@ -63,7 +63,7 @@ impl Backup {
     ) -> Self {
         let stalled = payments.stall_next_order().await;
         let before = customers.receipts();
-        let options = Options::new().require_one_moment(true);
+        let options = Options::new();
         // Faults can keep the shards from pausing together.
         eventually("a backup of one moment", ENDS_WITHIN, async || {
             let _ = std::fs::remove_dir_all(folder);

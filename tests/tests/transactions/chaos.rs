@@ -116,7 +116,7 @@ impl Work {
 }
 
 async fn backup(client: &RaftKVClient) -> TempDir {
-    let options = Options::new().require_one_moment(true);
+    let options = Options::new();
     // Faults can keep the shards from pausing together.
     eventually("a backup of one moment", ENDS_WITHIN, async || {
         let folder = tempfile::tempdir().unwrap();

@@ -86,7 +86,7 @@ async fn steady_transactions_starve_no_write_timer_backup_or_switch() {
     }
     expire_a_key(&cluster, &client, 0).await;
     let backup = folder.path().join("backup").display().to_string();
-    run(cluster.node(0), &format!("--keyspace bank backup create {backup} --require-one-moment"));
+    run(cluster.node(0), &format!("--keyspace bank backup create {backup}"));
     stop.store(true, Relaxed);
     let count: i64 = transfers.join_all().await.into_iter().map(Result::unwrap).sum();
     assert_eq!(totals(&client).await, (2 * count, 2 * count));

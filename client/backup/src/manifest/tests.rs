@@ -43,6 +43,7 @@ fn only_a_name_a_quota_or_a_configuration_needs_format_2() {
     };
     assert_eq!(with("[]}]}"), 1);
     assert_eq!(with(r#"[],"has_messages":true}]}"#), 4);
+    assert_eq!(with(r#"[]}],"needs_users":true}"#), 5);
     for end in [
         r#"[],"config_base64":"/w=="}]}"#,
         r#"[]}],"keyspace":{"name":"jobs","max_rate":0,"max_bytes":0}}"#,

@@ -11,7 +11,7 @@ use raft_kv_proto::{
     v1::{RestoreShardRequest, ShardPosition, restore_shard_request::Step},
 };
 
-use super::{Restore, keyspace::upload_modules, send_steps, take_step};
+use super::{Restore, keyspace::upload_modules, send_steps};
 use crate::{
     error::{Error, Result},
     manifest::{Checksum, Manifest, Module, Part},
@@ -144,7 +144,7 @@ impl Restore<'_> {
             )));
         }
         self.scope.open(self.options).await?;
-        take_step(&self.scope.admin, Step::Abort, shards, self.options).await?;
+        self.take_step(Step::Abort, shards).await?;
         Err(self.has_data(full))
     }
 
@@ -221,6 +221,7 @@ impl Restore<'_> {
             group: shard.group,
             backup: self.manifest.id.0,
             step: Step::Begin.into(),
+            needs_users: self.needs_users(),
             plugin_sha256: parts[0].plugin.clone(),
             fresh_instances: parts.iter().any(|part| part.fresh_instances),
             shown_index: shown.max().unwrap_or(0),

@@ -10,7 +10,7 @@ impl Scope {
     /// Whether the mark keeps clients from a shard, as of the look-up.
     pub(crate) async fn is_closed(&self, options: &Options) -> Result<bool> {
         Ok(self.shards().any(|shard| shard.state == "frozen")
-            && is_marked(&self.view(options).await?))
+            && self.view(options).await?.closed_for_restore == Some(true))
     }
 
     pub(crate) async fn close(&self, options: &Options) -> Result<()> {
@@ -18,14 +18,13 @@ impl Scope {
         self.set_rate(RestoreMark::Closed.on(rate), options).await
     }
 
-    /// Lifts the mark, and gives whether there was one.
+    /// Lifts the mark, also if the node does not say whether there is one. Gives whether it said so.
     pub(crate) async fn open(&self, options: &Options) -> Result<bool> {
         let view = self.view(options).await?;
-        if !is_marked(&view) {
-            return Ok(false);
+        if view.closed_for_restore != Some(false) {
+            self.set_rate(RestoreMark::Lifted.on(view.max_rate), options).await?;
         }
-        self.set_rate(RestoreMark::Lifted.on(view.max_rate), options).await?;
-        Ok(true)
+        Ok(view.closed_for_restore == Some(true))
     }
 
     async fn view(&self, options: &Options) -> Result<ClusterKeyspace> {
@@ -37,8 +36,4 @@ impl Scope {
         persist(options, || self.admin.set_keyspace_quota(&self.keyspace.name, quota)).await?;
         Ok(())
     }
-}
-
-fn is_marked(view: &ClusterKeyspace) -> bool {
-    view.warnings.iter().any(|warning| warning == RestoreMark::WARNING)
 }

@@ -42,7 +42,13 @@ impl StoredUsers {
     /// None if the cluster has never had users.
     pub(super) async fn fetch(client: &RaftKVClient, options: &Options) -> Result<Option<Self>> {
         let users = client.admin().users();
-        let list = match persist(options, || users.export()).await {
+        let export = || async {
+            let list = users.export().await?;
+            // One node's copy may lack the latest revocations.
+            let message = "the meta group does not confirm the cluster's users".to_owned();
+            if list.may_be_stale { Err(ClientError::Unavailable { message }) } else { Ok(list) }
+        };
+        let list = match persist(options, export).await {
             Err(Error::Cluster(ClientError::PermissionDenied { .. })) => {
                 options
                     .warn("the cluster's users are left out: they need the cluster's role backup");
@@ -52,9 +58,6 @@ impl StoredUsers {
         };
         if list.users.is_empty() && list.removed.is_empty() {
             return Ok(None);
-        }
-        if list.may_be_stale {
-            options.warn("the users are one node's copy, which may lack the latest revocations");
         }
         let bytes = match &options.recipients {
             None => list.encode_to_vec(),

@@ -19,9 +19,12 @@ pub enum BackupCommand {
     List {
         /// The folder above the backups, or `s3://BUCKET/PREFIX`.
         dir: PathBuf,
-        /// Exit with 4 unless a complete backup is at most this old, such as 2h.
+        /// Exit with 4 unless a complete backup of one moment is at most this old, such as 2h.
         #[arg(long, value_name = "DURATION", value_parser = super::ttl)]
         max_age: Option<Duration>,
+        /// Let --max-age also count backups that are not one moment, such as those of --no-pause.
+        #[arg(long, requires = "max_age")]
+        any_moment: bool,
         #[command(flatten)]
         access: Access,
     },
@@ -47,7 +50,7 @@ pub enum BackupCommand {
 pub struct CreateBackup {
     /// The folder, or `s3://BUCKET/PREFIX`; without --keep, it must be new or empty.
     pub dir: PathBuf,
-    /// Back up every keyspace, each into a sub-folder.
+    /// Back up every keyspace, each into a sub-folder. With several keyspaces, this or --keyspace is required.
     #[arg(long)]
     pub all_keyspaces: bool,
     /// An earlier backup: unchanged shards are linked or copied from it. With --keep, the
@@ -63,12 +66,9 @@ pub struct CreateBackup {
     /// Let writes wait at most this long for one attempt to fix the moment (default and limit: 1s).
     #[arg(long, value_name = "DURATION", value_parser = pause)]
     pub max_pause: Option<Duration>,
-    /// Let no write wait: each shard is read as it is at its turn.
-    #[arg(long, conflicts_with_all = ["max_pause", "require_one_moment"])]
+    /// Let no write wait: each shard is read as it is at its turn, so the backup is not one moment.
+    #[arg(long, conflicts_with = "max_pause")]
     pub no_pause: bool,
-    /// Fail if the backup cannot be one moment (default: take it with a warning).
-    #[arg(long)]
-    pub require_one_moment: bool,
     /// Encrypt the backup to the public keys of age in this file.
     #[arg(long, value_name = "FILE")]
     pub recipients: Option<PathBuf>,
@@ -97,15 +97,18 @@ pub struct Restore {
     /// End an unfinished restore instead: remove its data and open the empty keyspace.
     #[arg(long, conflicts_with = "dir")]
     pub abort: bool,
-    /// Restore the newest backup below the folder from before this time: 2026-05-04T09:30:00Z, 2h (ago), or now.
+    /// Restore the newest backup of one moment below the folder from before this time: 2026-05-04T09:30:00Z, 2h (ago), or now.
     #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "abort")]
     pub before: Option<SystemTime>,
-    /// Also restore a set's users, and name the tokens that are valid again, revoked ones included.
+    /// First restore a set's users and turn authentication on, and name the tokens that are valid again, revoked ones included.
     #[arg(long, conflicts_with = "abort")]
     pub users: bool,
     /// Restore the users as --users does, and no data.
     #[arg(long, conflicts_with = "abort")]
     pub only_users: bool,
+    /// Restore the backup of a cluster with users even if this cluster serves anyone.
+    #[arg(long, conflicts_with = "abort")]
+    pub allow_open: bool,
     #[command(flatten)]
     pub access: Access,
     #[command(flatten)]

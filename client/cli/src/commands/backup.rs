@@ -2,24 +2,23 @@
 
 mod list;
 mod schedule;
+mod users;
 
 use std::{
     collections::BTreeSet,
-    path::Path,
     time::{Duration, UNIX_EPOCH},
 };
 
 use raft_kv_backup::{
     self as backup, Identities, Listed, Manifest, Options, Recipients, Restored, Series, Totals,
 };
-use raft_kv_client::{RaftKVClient, UserList};
+use raft_kv_client::RaftKVClient;
 use serde_json::{Value, json};
 
 use self::{
     list::{list_backups, newest_before},
     schedule::{back_up_every, until_signal},
 };
-use super::user::restored_users;
 use crate::{
     Failure, Printer, Remote, Result, Retry,
     args::{Access, BackupCommand, CreateBackup, Rate, Restore},
@@ -28,7 +27,7 @@ use crate::{
 
 /// The end of the year 9999, the last time that RFC 3339 can show.
 const LAST_UNIX_MS: u64 = 253_402_300_799_999;
-/// A warning names at most this many keyspaces.
+/// A message names at most this many keyspaces.
 const NAMES_SHOWN: usize = 20;
 
 const NO_LIMIT: Rate = Rate { bytes_per_second: None };
@@ -53,14 +52,14 @@ pub async fn backup(
                     .await;
                 }
                 None if create.keep.is_some() || is_in_bucket(&create) => {
-                    until_signal(back_up(remote, printer, &create, &options)).await?
+                    until_signal(back_up(remote, &create, &options)).await?
                 }
-                None => back_up(remote, printer, &create, &options).await?,
+                None => back_up(remote, &create, &options).await?,
             }
         }
-        BackupCommand::List { dir, max_age, access } => {
+        BackupCommand::List { dir, max_age, any_moment, access } => {
             let options = accessing(remote, &access, &NO_LIMIT)?;
-            return list_backups(printer, &dir, max_age, &options).await;
+            return list_backups(printer, &dir, (max_age, any_moment), &options).await;
         }
         BackupCommand::Verify { dir, access } => {
             let options = accessing(remote, &access, &NO_LIMIT)?;
@@ -112,9 +111,7 @@ fn creating(remote: &Remote, printer: &Printer, create: &CreateBackup) -> Result
     }
     let options = accessing(remote, &create.access, &create.rate)?;
     let default = if create.no_pause { Duration::ZERO } else { backup::MAX_PAUSE };
-    let options = options
-        .max_pause(create.max_pause.unwrap_or(default))
-        .require_one_moment(create.require_one_moment);
+    let options = options.max_pause(create.max_pause.unwrap_or(default));
     match &create.recipients {
         Some(file) => Ok(options.recipients(Recipients::read(file)?)),
         None if create.access.identity.is_some() => Err(Failure::BadUsage(
@@ -126,20 +123,13 @@ fn creating(remote: &Remote, printer: &Printer, create: &CreateBackup) -> Result
 
 async fn back_up(
     remote: &Remote,
-    printer: &Printer,
     create: &CreateBackup,
     options: &Options,
 ) -> Result<Vec<Summary>> {
     let client = remote.connect().await?;
     let (dir, base) = (&create.dir, create.base.as_deref());
-    let others = match remote.keyspace.is_some() || create.all_keyspaces {
-        true => Vec::new(),
-        false => backup::keyspace_names(&client, options).await?,
-    };
-    let summaries = |all: &[Manifest]| {
-        let one = |one| leaving_out(printer, others.clone(), one, created(one, base.is_some()));
-        Vec::from_iter(all.iter().map(one))
-    };
+    let summaries =
+        |all: &[Manifest]| Vec::from_iter(all.iter().map(|one| created(one, base.is_some())));
     Ok(match create.keep {
         Some(keep) => {
             let series = Series::new(dir, keep).all_keyspaces(create.all_keyspaces).base(base);
@@ -153,30 +143,9 @@ async fn back_up(
     })
 }
 
-/// Warns of the keyspaces that a backup lacks.
-fn leaving_out(
-    printer: &Printer,
-    mut left_out: Vec<String>,
-    manifest: &Manifest,
-    (text, mut object): Summary,
-) -> Summary {
-    let own = &manifest.keyspace.name;
-    left_out.retain(|name| name != own);
-    if !left_out.is_empty() {
-        // With JSON too: a script that is older than keyspaces does not read the field.
-        printer.progress.warn(&format!(
-            "this backup holds only keyspace {own}, and leaves out {}: add --all-keyspaces, or \
-             --keyspace {own} if that is intended",
-            listed(&left_out)
-        ));
-        object["keyspaces_left_out"] = left_out.into();
-    }
-    (text, object)
-}
-
 pub async fn restore(remote: &Remote, printer: &mut Printer, restore: Restore) -> Result {
-    let (client, options) =
-        (remote.connect().await?, accessing(remote, &restore.access, &restore.rate)?);
+    let client = remote.connect().await?;
+    let options = accessing(remote, &restore.access, &restore.rate)?.allow_open(restore.allow_open);
     let Some(dir) = restore.dir.filter(|_| !restore.abort) else {
         return abort_restore(remote, printer, &client, &options).await;
     };
@@ -187,58 +156,30 @@ pub async fn restore(remote: &Remote, printer: &mut Printer, restore: Restore) -
     };
     let dir = found.path.clone();
     warn_of_variable(remote, printer, &found);
-    // Read first, so that a mistake shows before anything changes.
-    let users = match restore.users || restore.only_users {
-        true => Some(users_to_restore(remote, &dir, &options).await?),
-        false => None,
-    };
-    let mut summaries: Vec<Summary> = if restore.only_users {
-        Vec::new()
-    } else if takes_all_in(remote, &found) {
-        let of_set = |Restored { manifest, was_skipped, .. }| {
-            let outcome = match was_skipped {
-                true => "was restored earlier, and its keyspace is left as it is",
-                false => "is restored",
-            };
-            let (text, mut object) = placed(remote, &manifest, outcome);
-            object["skipped"] = was_skipped.into();
-            (text, object)
-        };
-        backup::restore_all(&client, &dir, &options).await?.into_iter().map(of_set).collect()
-    } else {
-        vec![placed(remote, &backup::restore(&client, &dir, &options).await?, "is restored")]
-    };
-    let Some(users) = users else {
-        if found.users > 0 {
-            // With JSON too: a new cluster serves the data to anyone.
-            printer.progress.warn(&format!(
-                "the backup's users ({}) and its settings for authentication were not restored: \
-                 to bring them back, run the command again with --only-users",
-                found.users
-            ));
+    if restore.users || restore.only_users {
+        return users::restore_with_users(remote, printer, &dir, !restore.only_users, &options)
+            .await;
+    }
+    let summaries = match takes_all_in(remote, &found) {
+        true => of_set(remote, backup::restore_all(&client, &dir, &options).await?),
+        false => {
+            vec![placed(remote, &backup::restore(&client, &dir, &options).await?, "is restored")]
         }
-        return print_backups(printer, summaries);
     };
-    summaries.push(restored_users(printer, &backup::restore_users(&client, &users).await?));
-    print_backups(printer, summaries)?;
-    let turned_on = backup::restore_auth(&client, &users.settings.unwrap_or_default()).await;
-    Ok(turned_on.inspect_err(|_| {
-        printer.progress.warn(
-            "the users are restored, but not the settings for authentication: as a restored \
-             admin, check `auth status`, and run `auth on` or `auth max-age`",
-        );
-    })?)
+    print_backups(printer, summaries)
 }
 
-async fn users_to_restore(remote: &Remote, dir: &Path, options: &Options) -> Result<UserList> {
-    let problem = match (&remote.keyspace, backup::read_users(dir, options).await?) {
-        (None, Some(users)) => return Ok(users),
-        (Some(_), _) => "--users restores a whole cluster: leave out --keyspace",
-        (None, None) => {
-            "this backup has no users: only --all-keyspaces includes the replicated ones"
-        }
+fn of_set(remote: &Remote, all: Vec<Restored>) -> Vec<Summary> {
+    let of_one = |Restored { manifest, was_skipped, .. }| {
+        let outcome = match was_skipped {
+            true => "was restored earlier, and its keyspace is left as it is",
+            false => "is restored",
+        };
+        let (text, mut object) = placed(remote, &manifest, outcome);
+        object["skipped"] = was_skipped.into();
+        (text, object)
     };
-    Err(Failure::BadUsage(problem.to_owned()))
+    all.into_iter().map(of_one).collect()
 }
 
 async fn abort_restore(

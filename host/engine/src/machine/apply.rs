@@ -60,7 +60,7 @@ impl Machine {
                 }
                 None => {
                     let part = match shard.record.is_restoring() {
-                        true => apply_rows(shard, group, &mut writes, outcomes)?,
+                        true => apply_rows(&self.storage, shard, group, &mut writes, outcomes)?,
                         false => self.apply_group(shard, group, &mut writes, outcomes)?,
                     };
                     held += part.bytes;

@@ -27,7 +27,7 @@ use super::{
     shipped::is_shipped_kv,
 };
 
-pub use rows::{RowBlock, ShardRows};
+pub use rows::{RowBlock, RowKind, ShardRows};
 
 /// Fuel that a query may use on the thread that received it: about a
 /// millisecond. Longer ones move to a thread where nobody waits behind them.

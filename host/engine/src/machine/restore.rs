@@ -1,11 +1,11 @@
 //! Applying the entries of a shard that a backup is restored into. Its plugin does not run: rows are
-//! stored as they come, and clients' commands are rejected.
+//! stored as they come, the backup's outcomes are recorded in their sessions, and clients' commands are rejected.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use raft_kv_sandbox::MAX_OUTPUT_BYTES;
-use raft_kv_storage::{ReadView, ShardDescriptor, Storage, StorageError, WriteSet};
+use raft_kv_storage::{BackupId, ReadView, ShardDescriptor, Storage, StorageError, WriteSet};
 use raft_kv_topology::rows::{rows_of, split_mail_mark};
 use raft_lite::{ApplyError, Command, CommandOutcome, Epoch, GroupEntries, Rejection};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -17,10 +17,12 @@ use super::{
     apply::{Part, Progress, change_members, in_service},
     cluster::advanced,
     contents::has_mail_rows,
+    sessions::{Admission, BatchRows, row::saved::saved_outcomes},
 };
 
 /// Applies a group's entries, and adds their rows to `writes`; only the first ones if they are large.
 pub(super) fn apply_rows(
+    storage: &Storage,
     shard: Arc<Shard>,
     group: &GroupEntries,
     writes: &mut WriteSet,
@@ -28,9 +30,11 @@ pub(super) fn apply_rows(
 ) -> Result<Part, ApplyError> {
     let (mut state, mut record) = (shard.applied(), in_service(&shard.record));
     let (mut entries, mut bytes, mut is_structural) = (0, 0, false);
-    let mut hashes = Vec::new();
+    let (mut hashes, mut recorded) = (Vec::new(), Recorded::default());
+    let failed =
+        |error: StorageError| ApplyError { group: group.group, message: error.to_string() };
     for entry in &group.entries {
-        if bytes >= MAX_OUTPUT_BYTES {
+        if bytes + recorded.sessions.bytes() >= MAX_OUTPUT_BYTES {
             break;
         }
         state = advanced(&shard, state, entry);
@@ -42,7 +46,11 @@ pub(super) fn apply_rows(
             outcomes.push(outcome);
         }
         for command in &entry.commands {
-            outcomes.push(match write_rows(&shard.record, command, writes) {
+            let taken = match BackupId::carries_outcomes(command) {
+                true => recorded.add(storage, &shard, command, state.time_ms).map_err(failed)?,
+                false => write_rows(&shard.record, command, writes),
+            };
+            outcomes.push(match taken {
                 Ok(()) => {
                     let hash = xxh3_64_with_seed(&command.slot.to_le_bytes(), state.state_hash);
                     state.state_hash = xxh3_64_with_seed(&command.payload, hash);
@@ -59,8 +67,49 @@ pub(super) fn apply_rows(
     if let Some(record) = &record {
         writes.put_record(record);
     }
-    let progress = Progress { record, is_structural, hashes, ..Progress::new(shard, state) };
+    let Recorded { mut sessions, outcomes } = recorded;
+    sessions.finish(&outcomes, writes);
+    bytes += sessions.bytes();
+    let progress =
+        Progress { record, is_structural, hashes, sessions, ..Progress::new(shard, state) };
     Ok(Part { progress, entries, bytes })
+}
+
+/// The backup's outcomes that a batch adds to sessions.
+#[derive(Default)]
+struct Recorded {
+    sessions: BatchRows,
+    outcomes: Vec<CommandOutcome>,
+}
+
+impl Recorded {
+    /// Adds the outcomes of a command, but for those that have expired or that their session has already.
+    fn add(
+        &mut self,
+        storage: &Storage,
+        shard: &Shard,
+        command: &Command,
+        time_ms: u64,
+    ) -> Result<Result<(), Rejection>, StorageError> {
+        let block = |slot| Ok((slot, saved_outcomes(&command.payload).ok_or(Rejection::Frozen)?));
+        let (slot, saved) = match shard.record.check_rows(command).and_then(block) {
+            Ok(checked) => checked,
+            Err(rejection) => return Ok(Err(rejection)),
+        };
+        let (mut cache, now_ms) = (shard.sessions.lock(), shard.record.session_time(time_ms));
+        for (original, outcome) in saved {
+            let not_after_ms = shard.record.session_time(original.not_after_ms);
+            let original = Command { slot: slot.0, not_after_ms, ..original };
+            // The block bounds the work, so no outcome is rejected for a full entry.
+            self.sessions.begin_entry();
+            let next = (now_ms, self.outcomes.len());
+            if cache.admit(&mut self.sessions, storage, &original, next)? == Admission::Run {
+                self.outcomes.push(outcome);
+            }
+        }
+        cache.sweep_for_created(&mut self.sessions, storage, now_ms)?;
+        Ok(Ok(()))
+    }
 }
 
 /// Writes all rows of a command, or none.

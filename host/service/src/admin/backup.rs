@@ -14,10 +14,10 @@ use std::{
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use raft_kv_common::bounds::Bound;
-use raft_kv_engine::{QueryError, RowBlock, ShardReader, ShardRows, plugin_id};
+use raft_kv_engine::{QueryError, RowBlock, RowKind, ShardReader, ShardRows, plugin_id};
 use raft_kv_pacing::TokenBucket;
 use raft_kv_proto::{
-    message,
+    FeatureLevel, message,
     rows::{BLOCK_BYTES, Digest, MAIL_MARK, split_mail_mark},
     v1,
 };
@@ -31,6 +31,7 @@ use tokio::{
     time::{sleep_until, timeout},
 };
 
+use super::Confirmations;
 use crate::{
     Admission, Caller, Consistency, ServiceError,
     agent::{Cuts, Orders},
@@ -56,7 +57,7 @@ pub struct ShardStream {
     shard: String,
     keyspace: Keyspace,
     /// The first message, until it is taken.
-    position: Option<v1::ShardPosition>,
+    first: Option<v1::ReadShardResponse>,
     /// None while a block is read, and after an error.
     rows: Option<ShardRows>,
     with_rows: bool,
@@ -74,7 +75,7 @@ part! {
     /// The calls that backups and restores are made of.
     pub struct BackupFront {
         uses raft, network, machine, info, meta, routing, admission, proposals, reads, meta_client;
-        takes orders: Arc<Orders>, cuts: Arc<Cuts>;
+        takes orders: Arc<Orders>, cuts: Arc<Cuts>, confirmations: Arc<Confirmations>;
     }
 }
 
@@ -145,20 +146,27 @@ impl BackupFront {
         lease: Option<Weak<()>>,
     ) -> Result<ShardStream, ServiceError> {
         let (content, (_, with_mail)) = (request.content(), split_mail_mark(request.slot));
-        let v1::ReadShardRequest { skipped_slots, bytes_per_second, .. } = request;
+        let v1::ReadShardRequest {
+            skipped_slots, bytes_per_second, bookmark, with_outcomes, ..
+        } = request;
         let (shard, keyspace) = (reader.shard().name.clone(), reader.shard().keyspace);
         let is_wanted = move |slot| {
             let slot = keyspace.relative(slot);
             let bits = skipped_slots.get(slot as usize / 8).copied().unwrap_or(0);
             content != v1::ShardContent::Position && (bits >> (slot % 8)) & 1 == 0
         };
-        let feature_level = self.meta.level().number();
-        let (rows, position, loses_mail) = off_thread(&shard, move || {
-            let rows = ShardRows::new(reader, is_wanted)?.with_mail(with_mail);
+        let (level, with_rows) = (self.meta.level(), content == v1::ShardContent::Rows);
+        // A backup of a lower level can be restored where nodes take no outcomes.
+        let with_outcomes = with_outcomes && with_rows && level >= FeatureLevel::DEFAULTS;
+        let feature_level = level.number();
+        let (mut rows, position, loses_mail) = off_thread(&shard, move || {
+            let rows = ShardRows::new(reader, is_wanted)?
+                .with_mail(with_mail)
+                .with_outcomes(with_outcomes);
             let position =
                 message!(v1::ShardPosition { feature_level, ..position_of(&rows, keyspace)? });
             // Also if none waits: a shard that was read earlier may lack a message that is settled by now.
-            let loses_mail = content == v1::ShardContent::Rows && !with_mail && rows.has_sent()?;
+            let loses_mail = with_rows && !with_mail && rows.has_sent()?;
             Ok((rows, position, loses_mail))
         })
         .await?;
@@ -169,12 +177,16 @@ impl BackupFront {
             );
             return Err(ServiceError::Conflict { message });
         }
+        rows.skip_to(&bookmark).ok_or_else(|| {
+            let limit = "the bookmark of an earlier message";
+            ServiceError::invalid("bookmark", limit, &format!("bookmark has to be {limit}"))
+        })?;
         Ok(ShardStream {
             shard,
             keyspace,
-            position: Some(position),
+            first: Some(message!(v1::ReadShardResponse { position: Some(position), bookmark })),
             rows: Some(rows),
-            with_rows: content == v1::ShardContent::Rows,
+            with_rows,
             bytes_per_second,
             pace: TokenBucket::full(bytes_per_second, Duration::ZERO, Instant::now()),
             admission: Arc::clone(&self.admission),
@@ -261,9 +273,8 @@ impl ShardStream {
     /// # Errors
     /// If the node is stopping, or the replica was removed or its slots changed. The stream ends then.
     pub async fn next(&mut self) -> Result<Option<v1::ReadShardResponse>, ServiceError> {
-        if let Some(position) = self.position.take() {
-            let position = Some(position);
-            return Ok(Some(message!(v1::ReadShardResponse { position })));
+        if let Some(first) = self.first.take() {
+            return Ok(Some(first));
         }
         if self.admission.is_stopping() {
             let reason = RequestError::Stopping.to_string();
@@ -285,14 +296,16 @@ impl ShardStream {
             0 => BLOCK_BYTES,
             rate => (rate / BLOCKS_A_SECOND).clamp(LEAST_BLOCK_BYTES, BLOCK_BYTES as u64) as usize,
         };
-        let mark = if rows.is_at_mail() { MAIL_MARK } else { 0 };
         let read = move || rows.next_block(bytes).map(|block| (rows, block));
         let (rest, block) = off_thread(&self.shard, read).await?;
-        let Some(RowBlock { slot, rows, digest }) = block else { return Ok(None) };
+        let Some(RowBlock { slot, kind, rows, digest }) = block else { return Ok(None) };
+        let (bookmark, mark) =
+            (rest.bookmark().into(), if kind == RowKind::Mail { MAIL_MARK } else { 0 });
         self.rows = Some(rest);
         self.pace.take(rows.len(), now);
         Ok(Some(message!(v1::ReadShardResponse {
-            position: None,
+            bookmark,
+            are_outcomes: kind == RowKind::Outcomes,
             slot: self.keyspace.relative(slot) | mark,
             rows: if self.with_rows { rows.into() } else { Bytes::new() },
             digest: digest.map(|Digest { rows, bytes, hash }| message!(v1::SlotDigest {

@@ -270,8 +270,10 @@ impl KeyspaceFront {
             let ages = replicas(shard.group).iter().filter_map(|(_, one)| one.wake_fault_age_ms);
             Some((shard.name.as_str(), ages.min()?))
         });
-        let closed =
-            RestoreMark::closes(entry.quota.max_rate).then(|| RestoreMark::WARNING.to_owned());
+        let is_closed = RestoreMark::closes(entry.quota.max_rate);
+        let closed = is_closed.then(|| {
+            "a restore has closed it: if that was interrupted, run `restore` again, or `restore --abort`".to_owned()
+        });
         let (keyspace, limits) = (entry.keyspace, limits_of(entry.allowance));
         let owned = normalized(shards.iter().flat_map(|shard| shard.slots.iter().copied()));
         KeyspaceView {
@@ -293,6 +295,7 @@ impl KeyspaceFront {
             max_rate: RestoreMark::split(entry.quota.max_rate).1,
             max_bytes: entry.quota.max_bytes,
             full: entry.is_full,
+            closed_for_restore: Some(is_closed),
             events: entry.events.name(),
             running: running.iter().map(|id| plugin_of(&self.machine, copy, id)).collect(),
             warnings: closed

@@ -2,19 +2,25 @@
 //!
 //! Validating and compiling a module can take a minute of CPU time, so uploads run one at a time,
 //! and waiting ones block no thread. An upload is cancelled at any stage when its caller gives up.
-//! A rejected upload leaves nothing behind.
+//! Only its compilation waits briefly for a retry, since a proxy may cut every attempt short. A rejected upload leaves nothing behind.
 //!
 //! A compiled module whose upload failed may still become known: its entry can be in meta's log. So
 //! it stays until meta has answered whether it knows the module, and no other upload is compiled
 //! meanwhile.
 
-use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
+use std::{
+    cell::Cell,
+    collections::BTreeSet,
+    path::Path,
+    sync::{Arc, Weak},
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use raft_kv_common::bounds::Bound;
 use raft_kv_engine::PluginFileError;
 use raft_kv_peer::BAD_DISK;
-use raft_kv_sandbox::{MAX_MODULE_BYTES, PluginModule};
+use raft_kv_sandbox::{MAX_MODULE_BYTES, ModuleHash, PluginModule};
 use raft_kv_storage::{Allowance, PluginId};
 use raft_kv_topology::meta::{
     AddPlugin, Begin, Change, META_NAME, OperationId, Origin, PluginDescription, Request,
@@ -34,6 +40,8 @@ use crate::{
 
 /// Between two looks at the disk's health during a compilation.
 const POLL: Duration = Duration::from_millis(250);
+/// A compilation without a caller goes on for this long, unless another module waits.
+const RETRIED_WITHIN: Duration = Duration::from_secs(10);
 
 /// A fault of this node alone, after which clients try another.
 pub(super) fn for_another_node(fault: &str) -> ServiceError {
@@ -49,6 +57,8 @@ pub(super) struct Uploads {
     turn: Mutex<()>,
     /// Held by the thread that checks a module, which can outlast the upload that it works for.
     checker: Arc<Mutex<()>>,
+    /// The module that was last asked for, and its caller.
+    latest: Arc<parking_lot::Mutex<(PluginId, Weak<()>)>>,
     /// Modules that were compiled here, and that the cluster may not know.
     unconfirmed: Arc<parking_lot::Mutex<BTreeSet<PluginId>>>,
 }
@@ -60,6 +70,7 @@ impl Uploads {
             places: Semaphore::new(most.min(Semaphore::MAX_PERMITS)),
             turn: Mutex::default(),
             checker: Arc::default(),
+            latest: Arc::default(),
             unconfirmed: Arc::default(),
         }
     }
@@ -168,7 +179,8 @@ impl PluginKeeper {
         turn: &MutexGuard<'_, ()>,
         module: Bytes,
     ) -> Result<PluginModule, ServiceError> {
-        self.settle_unconfirmed(turn).await?;
+        // An earlier attempt may have compiled this one.
+        self.settle_unconfirmed(turn, Some(ModuleHash::of(&module).0)).await?;
         let added = tokio::select! {
             added = self.add_module(module) => added,
             () = self.until_down() => Err(Refused::Node(BAD_DISK.to_owned())),
@@ -198,17 +210,27 @@ impl PluginKeeper {
         made_known
     }
 
-    /// Validates, stores and compiles a module. Dropping the future cancels the work.
+    /// Validates, stores and compiles a module. Dropping the future cancels the work, unless a retry follows.
     pub(super) async fn add_module(&self, module: Bytes) -> Result<PluginModule, Refused> {
         let plugins = Arc::clone(self.machine.plugins());
-        let checker = Arc::clone(&self.uploads.checker).lock_owned().await;
-        let unconfirmed = Arc::clone(&self.uploads.unconfirmed);
         // Dropped with this future, which tells the blocking thread to stop.
         let caller = Arc::new(());
-        let waits = Arc::downgrade(&caller);
+        let (own, waits) = (ModuleHash::of(&module).0, Arc::downgrade(&caller));
+        let latest = Arc::clone(&self.uploads.latest);
+        *latest.lock() = (own, Weak::clone(&waits));
+        let checker = Arc::clone(&self.uploads.checker).lock_owned().await;
+        let unconfirmed = Arc::clone(&self.uploads.unconfirmed);
         let add = move || -> Result<PluginModule, PluginFileError> {
             let _checker = checker;
-            let is_wanted = || waits.strong_count() > 0;
+            let awaited = Cell::new(Instant::now());
+            let is_wanted = || {
+                let (asked, retry) = latest.lock().clone();
+                if waits.strong_count() > 0 || (asked == own && retry.strong_count() > 0) {
+                    awaited.set(Instant::now());
+                    return true;
+                }
+                asked == own && awaited.get().elapsed() < RETRIED_WITHIN
+            };
             let id = plugins.add_wanted(&module, Path::new("the module"), &is_wanted)?;
             // On this thread, since the caller may have left.
             unconfirmed.lock().insert(id);
@@ -228,15 +250,19 @@ impl PluginKeeper {
     /// Removes the modules of failed uploads, unless an upload is under way.
     pub(super) async fn remove_unconfirmed(&self) {
         let Ok(turn) = self.uploads.turn.try_lock() else { return };
-        if let Err(error) = self.settle_unconfirmed(&turn).await {
+        if let Err(error) = self.settle_unconfirmed(&turn, None).await {
             tracing::debug!("cannot tell whether the cluster knows an uploaded module: {error}");
         }
     }
 
-    /// Removes the unconfirmed modules that the cluster does not know. Fails if meta does not answer.
-    async fn settle_unconfirmed(&self, _turn: &MutexGuard<'_, ()>) -> Result<(), ServiceError> {
+    /// Removes the unconfirmed modules that the cluster does not know, but for `kept`. Fails if meta does not answer.
+    async fn settle_unconfirmed(
+        &self,
+        _turn: &MutexGuard<'_, ()>,
+        kept: Option<PluginId>,
+    ) -> Result<(), ServiceError> {
         let unconfirmed = self.uploads.unconfirmed.lock().clone();
-        for id in unconfirmed {
+        for id in unconfirmed.into_iter().filter(|id| Some(*id) != kept) {
             let is_known = self.meta.copy().plugins.contains_key(&id);
             if !is_known {
                 // The copy may lag. This goes through meta's log, behind the upload's own entry.

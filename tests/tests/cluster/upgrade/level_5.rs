@@ -61,6 +61,8 @@ fn a_data_folder_and_its_backup_have_their_users_roles_and_revocations() {
     let opened = record.start(NodeOptions::new().data_dir(record.path("users")), Duration::ZERO);
     assert_users(&record, &opened);
     let restored = record.start(NodeOptions::new().shards(1), Duration::ZERO);
+    let open = cli::run(&restored.endpoint(), ["restore", &record.path("users-backup")]);
+    assert!(open.code == 3 && open.stderr.contains("would serve its data to anyone"), "{open:?}");
     run(&restored, &format!("restore {} --users", record.path("users-backup")));
     assert_users(&record, &restored);
 }

@@ -79,7 +79,8 @@ async fn a_keyspace_stays_closed_after_a_crash_until_it_is_restored_or_given_up(
     node.restart();
     for (name, words, status, events) in endings {
         let view = || node.http().get(&format!("/admin/keyspace/{name}")).unwrap().json();
-        assert_eq!(view()["warnings"][0], RestoreMark::WARNING);
+        assert_eq!(view()["closed_for_restore"], true);
+        assert!(view()["warnings"][0].as_str().unwrap().contains("run `restore` again"));
         let get = |path| node.http().get(&format!("/ks/{name}/{path}")).unwrap().status;
         assert_eq!(["kv/key", "kv/key?stale=true", "kv?prefix=k"].map(get), [503; 3]);
         assert!(shell.run(&node, "status").text().contains(&format!("{name}.0 is frozen until")));
@@ -140,7 +141,7 @@ async fn the_mark_ends_with_the_restore_even_if_the_client_does_not_know_marks()
         let is_marked = async || {
             let view = admin.keyspace("default").await.unwrap();
             assert_eq!(view.max_rate, 5000);
-            view.warnings.iter().any(|warning| warning == RestoreMark::WARNING)
+            view.closed_for_restore.unwrap()
         };
         for &step in steps {
             for shard in admin.cluster().await.unwrap().shards {

@@ -99,7 +99,8 @@ fn restored_messages_take_effect_once_and_later_ones_are_not_taken_for_repeats()
     relay.ok("shard split shop.0 --into shop.0,shop.1");
     relay.ok("backup create ~/base --all-keyspaces");
     relay.ok("backup create ~/early --all-keyspaces --base ~/base");
-    assert_eq!(["early/shop", "early/sink"].map(|name| relay.shell.manifest(name).format), [4, 2]);
+    let has_messages = |name| relay.shell.manifest(name).parts.iter().any(|part| part.has_messages);
+    assert_eq!(["early/shop", "early/sink"].map(has_messages), [true, false]);
     let torn = relay.ok("--keyspace shop backup create ~/torn --no-pause");
     for ran in [torn, relay.ok("--keyspace torn restore ~/torn")] {
         assert!(ran.stderr.contains("may lose a message"), "{ran:?}");

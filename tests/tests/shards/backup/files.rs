@@ -28,6 +28,7 @@ async fn a_damaged_cut_or_missing_file_is_named_and_nothing_is_restored() {
     let folder = old.folder("first");
     let (rows, module) = (&old.manifest.parts[1].file.name, &old.manifest.plugins[0].file.name);
     let (rows, module, manifest) = (rows.as_str(), module.as_str(), "manifest.json");
+    let outcomes = old.manifest.parts[1].outcomes.as_ref().unwrap().name.as_str();
     let read = |name: &str| fs::read(folder.join(name)).unwrap();
     let text = String::from_utf8(read(manifest)).unwrap();
     let edited = |old: &str, new: &str| Some(text.replacen(old, new, 1).into_bytes());
@@ -36,10 +37,11 @@ async fn a_damaged_cut_or_missing_file_is_named_and_nothing_is_restored() {
         (rows, Some(flipped(&read(rows), 7)), "has a block of an impossible length"),
         (rows, Some(read(rows)[..1000].to_vec()), "has 1000 bytes instead of"),
         (rows, None, "is missing"),
+        (outcomes, Some(flipped(&read(outcomes), 20)), "does not match its checksum"),
         (module, Some(flipped(&read(module), 100)), "does not match its checksum"),
         (module, None, "is missing"),
         (manifest, edited("\"time_unix_ms\": ", "\"time_unix_ms\": 1"), "does not match its own"),
-        (manifest, edited("\"format\": 1", "\"format\": 3"), "has format 3"),
+        (manifest, edited("\"format\": 5", "\"format\": 3"), "has format 3"),
         (manifest, Some(read(manifest)[..100].to_vec()), "is malformed"),
         (manifest, None, "is missing: the backup did not finish"),
     ] {

@@ -85,7 +85,8 @@ async fn a_backup_and_a_set_start_again_when_their_snapshots_are_lost() {
     let (client, watched) = (node.client().await, [(); 2].map(|()| Watched::new(0)));
     let writes = write_to_two_keyspaces(&client, &node.endpoint());
     let (one, all) = (folder.path().join("one"), folder.path().join("all"));
-    let mut backup = pin!(create(&client, &one, None, &watched[0].options));
+    let named = client.keyspace("default");
+    let mut backup = pin!(create(&named, &one, None, &watched[0].options));
     watched[0].run_until(backup.as_mut(), Stage::Reading, 30).await;
     let mut set = pin!(create_all(&client, &all, None, &watched[1].options));
     watched[1].run_until(set.as_mut(), Stage::Reading, 100).await;
@@ -109,12 +110,12 @@ async fn writes_go_on_during_a_stalled_attempt_which_then_does_not_count() {
     let stalled =
         client.admin().take_cut(&["default".into()], Duration::from_millis(20)).await.unwrap();
     assert!(stalled.cut == 0 && stalled.failure.contains("did not stand still"), "{stalled:?}");
-    create(&client, folder.path(), None, &Options::new().require_one_moment(true)).await.unwrap();
+    create(&client, folder.path(), None, &Options::new()).await.unwrap();
     last_key(&[&folder]).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_that_cannot_be_one_moment_says_so_and_so_does_its_restore() {
+async fn a_backup_keeps_trying_to_be_one_moment_and_otherwise_fails() {
     let (node, folder) = (NodeOptions::new().shards(2).start(), tempfile::tempdir().unwrap());
     let (admin, mut cuts) = (node.client().await.admin(), Vec::new());
     while cuts.len() < 32 {
@@ -125,15 +126,9 @@ async fn a_backup_that_cannot_be_one_moment_says_so_and_so_does_its_restore() {
         let words = words.replace('~', folder.path().to_str().unwrap());
         cli::run(&node.endpoint(), words.split(' ').chain(["--output=json"]))
     };
-    for (words, code) in [
-        ("backup create ~/a --timeout 2s --require-one-moment", 3),
-        ("backup create ~/a --timeout 2s", 0),
-        ("restore ~/a --keyspace copy", 0),
-    ] {
-        let ran = run(words);
-        assert!(ran.code == code && ran.stderr.contains("32 backups are under way"), "{ran:?}");
-    }
-    assert_eq!(run("backup verify ~/a").json()[0]["one_moment"], false);
+    let ran = run("backup create ~/a --timeout 2s");
+    assert!(ran.code == 3 && ran.stderr.contains("32 backups are under way"), "{ran:?}");
+    assert!(!folder.path().join("a/manifest.json").exists());
     admin.release_cut(cuts[0]).await.unwrap();
     for words in ["backup create ~/b", "backup create ~/c --max-pause 500ms"] {
         assert_eq!(run(words).json()[0]["one_moment"], true);
@@ -181,5 +176,34 @@ fn a_series_keeps_its_newest_moment_and_the_keyspaces_that_did_not_fail() {
         run(&format!("{create} --timeout 2s"), 3);
     }
     assert_eq!(column("state"), ["complete", "unfinished"]);
-    run(&format!("backup verify {}/default", column("path")[1].as_str().unwrap()), 0);
+    let kept = run(&format!("backup verify {}/default", column("path")[1].as_str().unwrap()), 0);
+    assert_eq!(kept[0]["one_moment"], true);
+}
+
+#[test]
+fn a_backup_that_is_not_one_moment_silences_no_alarm_and_is_restored_only_by_name() {
+    let (node, folder) = (NodeOptions::new().shards(2).start(), tempfile::tempdir().unwrap());
+    let run = |words: &str, code| {
+        let words = words.replace('~', folder.path().to_str().unwrap());
+        let ran = cli::run(&node.endpoint(), words.split(' '));
+        assert_eq!(ran.code, code, "{words}: {ran:?}");
+        ran.text()
+    };
+    run("backup create ~/torn --no-pause", 0);
+    run("backup list ~ --max-age 1h", 4);
+    run("backup list ~ --max-age 1h --any-moment", 0);
+    run("--keyspace none restore ~ --before now", 1);
+    for words in [
+        "put key whole",
+        "backup create ~/whole",
+        "put key later",
+        "backup create ~/later --no-pause",
+        "backup list ~ --max-age 1h",
+        "--keyspace chosen restore ~ --before now",
+        "--keyspace named restore ~/later",
+    ] {
+        run(words, 0);
+    }
+    let get = |name| run(&format!("--keyspace {name} get key"), 0);
+    assert_eq!(["chosen", "named"].map(get), ["whole\n", "later\n"]);
 }

@@ -147,7 +147,7 @@ async fn orders_are_charged_under_one_key_beside_ten_thousand_failing_calls_and_
     .await;
 
     let (part, folder) = (chaos::duration(12) / 4, tempfile::tempdir().unwrap());
-    let (backup, options) = (folder.path().join("shop"), Options::new().require_one_moment(true));
+    let (backup, options) = (folder.path().join("shop"), Options::new());
     sell(&shop, &service, part).await;
     let (made, ()) = tokio::join!(
         raft_kv_backup::create(&shop, &backup, None, &options),

@@ -2,6 +2,10 @@
 
 use std::{fs, path::Path, process::Command, thread};
 
+use raft_kv_proto::{
+    message,
+    v1::{RestoreShardRequest, restore_shard_request::Step},
+};
 use raft_kv_tests::{
     ClusterOptions, Node, NodeOptions, Signal, binary,
     cli::{self, Ran},
@@ -256,7 +260,7 @@ fn a_restore_brings_users_back_only_when_asked_and_names_their_tokens() {
 
     let stranger = Caller::stranger(&target);
     stranger.says(&format!("restore {single} --users"), 2, "has no users");
-    stranger.says(&format!("restore {set}"), 0, "again with --only-users");
+    stranger.ok(&format!("restore {set} --allow-open"));
     assert_eq!(stranger.ok("user list"), "");
     let ran = stranger.says(&format!("restore {set} --users"), 0, "revoked after the backup");
     assert!(ran.text().contains("restored token 2 of shop"), "{}", ran.text());
@@ -284,6 +288,49 @@ fn a_restore_brings_users_back_only_when_asked_and_names_their_tokens() {
     damaged["users"]["list_base64"] = "".into();
     fs::write(&index, damaged.to_string()).unwrap();
     root.says(&format!("backup verify {set}"), 4, "keyspaces.json");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_of_a_cluster_with_users_is_never_open_after_a_restore() {
+    let (source, target) = (node(), node());
+    let (root, stranger) = (Caller::root(&source), Caller::stranger(&target));
+    let [set, single] = ["set", "single"].map(|name| path(source.folder(), name));
+    for line in [
+        "keyspace create vault --shards 1",
+        "--keyspace vault put key secret",
+        "put key secret",
+        &format!("backup create {set} --all-keyspaces"),
+        &format!("--keyspace vault backup create {single}"),
+    ] {
+        root.ok(line);
+    }
+    for backup in [&set, &single, &format!("{set}/default")] {
+        stranger.says(&format!("restore {backup}"), 3, "would serve its data to anyone");
+    }
+    assert!(!stranger.ok("keyspace list").contains("vault"));
+    let admin = target.client().await.admin();
+    let (group, step) = (admin.cluster().await.unwrap().shards[0].group, Step::Begin.into());
+    let refused =
+        admin.restore_shard(message!(RestoreShardRequest { group, step, needs_users: true }));
+    assert!(refused.await.unwrap_err().to_string().contains("would serve its data to anyone"));
+
+    // A refusal of the data leaves the users alone.
+    stranger.ok("put key mine");
+    stranger.says(&format!("restore {set} --users"), 3, "has data");
+    assert_eq!(stranger.ok("user list"), "");
+    stranger.ok("delete key");
+
+    thread::scope(|scope| {
+        let restore = scope.spawn(|| stranger.ok(&format!("restore {set} --users")));
+        while !restore.is_finished() {
+            for key in ["/kv/key", "/ks/vault/kv/key"] {
+                assert_ne!(target.http().get(key).unwrap().status, 200, "{key}");
+            }
+        }
+    });
+    assert!(!stranger.is_known());
+    assert_eq!(root.at(&target).ok("--keyspace vault get key"), "secret");
+    assert_eq!(root.at(&target).ok("user list"), "root: token 1, admin");
 }
 
 #[test]

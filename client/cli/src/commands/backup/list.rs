@@ -18,7 +18,7 @@ const CLOCK_SKEW_MS: u64 = 5 * 60_000;
 pub async fn list_backups(
     printer: &mut Printer,
     dir: &Path,
-    max_age: Option<Duration>,
+    (max_age, any_moment): (Option<Duration>, bool),
     options: &Options,
 ) -> Result {
     let all = backup::list(dir, options).await?;
@@ -27,7 +27,7 @@ pub async fn list_backups(
     let mut rows = vec![header.map(str::to_owned)];
     rows.extend(all.iter().map(row));
     let printed = printer.print(&text::table(&rows), all.iter().map(object));
-    max_age.map_or(Ok(()), |limit| check_age(&all, dir, limit)).and(printed)
+    max_age.map_or(Ok(()), |limit| check_age(&all, dir, limit, any_moment)).and(printed)
 }
 
 pub async fn newest_before(
@@ -39,9 +39,15 @@ pub async fn newest_before(
     let (mut all, time) = (backup::list(dir, options).await?, unix_ms(time));
     warn_of_unusable(printer, &all);
     all.retain(|one| one.state == State::Complete && one.until_unix_ms <= time);
+    while let Some(torn) = all.pop_if(|one| !one.is_one_moment) {
+        let path = torn.path.display();
+        printer.progress.warn(&format!(
+            "{path} is passed over, because it is not one moment: to restore it, name it"
+        ));
+    }
     let Some(newest) = all.pop() else {
         return Err(Failure::NoSuchBackup(format!(
-            "{} has no complete backup from before {}: see `raft-kv-client backup list`",
+            "{} has no complete backup of one moment from before {}: see `raft-kv-client backup list`",
             dir.display(),
             utc(time)
         )));
@@ -64,17 +70,18 @@ fn warn_of_unusable(printer: &Printer, all: &[Listed]) {
     }
 }
 
-fn check_age(all: &[Listed], dir: &Path, limit: Duration) -> Result {
+fn check_age(all: &[Listed], dir: &Path, limit: Duration, any_moment: bool) -> Result {
     let now = unix_ms(SystemTime::now());
-    let times =
-        all.iter().filter(|one| one.state == State::Complete).map(|one| one.created_unix_ms);
+    let counts = |one: &&Listed| one.state == State::Complete && (one.is_one_moment || any_moment);
+    let times = all.iter().filter(counts).map(|one| one.created_unix_ms);
+    let kind = if any_moment { "" } else { " of one moment" };
     let newest = match times.filter(|time| *time <= now + CLOCK_SKEW_MS).max() {
         Some(time) if Duration::from_millis(now.saturating_sub(time)) <= limit => return Ok(()),
         Some(time) => format!(" (the newest is from {})", utc(time)),
         None => String::new(),
     };
     Err(Failure::BackupTooOld(format!(
-        "{} has no complete backup of the last {}{newest}: check the job that takes them",
+        "{} has no complete backup{kind} from the last {}{newest}: check the job that takes them",
         dir.display(),
         duration::format(limit)
     )))

@@ -29,7 +29,7 @@ pub async fn back_up_every(
 ) -> Result {
     printer.progress.clear();
     let mut began = Instant::now();
-    let mut summaries = back_up(remote, printer, create, options).await?;
+    let mut summaries = back_up(remote, create, options).await?;
     loop {
         let printed = summaries.iter().try_for_each(|(text, object)| match printer.output {
             Output::Text => writeln!(printer.out, "{text}"),
@@ -38,7 +38,7 @@ pub async fn back_up_every(
         printed.and_then(|()| printer.out.flush()).map_err(Failure::Cut)?;
         sleep(interval.saturating_sub(began.elapsed())).await;
         began = Instant::now();
-        summaries = back_up(remote, printer, create, options).await.unwrap_or_else(|failure| {
+        summaries = back_up(remote, create, options).await.unwrap_or_else(|failure| {
             crate::report(&failure, printer.output, retry);
             Vec::new()
         });

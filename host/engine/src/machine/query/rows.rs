@@ -2,12 +2,13 @@
 
 use std::{ops::ControlFlow, sync::Arc};
 
+use prost::Message;
 use raft_kv_sandbox::PluginModule;
 use raft_kv_storage::{ApplyState, OwnedSnapshot, ReadView, ShardDescriptor, Slot};
 use raft_kv_topology::rows::{Digest, ROW_OVERHEAD, push_row};
 
 use super::{QueryError, ShardReader};
-use crate::machine::contents;
+use crate::machine::{contents, sessions::row::saved::SavedShard};
 
 /// The rows of a shard at one position of its log, block by block.
 pub struct ShardRows {
@@ -15,21 +16,57 @@ pub struct ShardRows {
     snapshot: Arc<OwnedSnapshot>,
     /// The slots that are left, the next one last.
     slots: Vec<Slot>,
-    /// The key at which the next block begins, and the digest of the slot's rows before it.
+    /// The kind and the key at which the next block begins, and the digest of the slot's rows before it.
+    kind: RowKind,
     from: Vec<u8>,
     digest: Digest,
     with_mail: bool,
-    is_at_mail: bool,
+    with_outcomes: bool,
+}
+
+/// The kinds of a slot's rows, in the order in which they are read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum RowKind {
+    /// The outcomes that are kept for retries. They are in no digest.
+    Outcomes = 0,
+    /// The plugin's rows.
+    Plugin = 1,
+    /// The rows of messages.
+    Mail = 2,
 }
 
 /// Some rows of one slot.
 pub struct RowBlock {
     /// The slot.
     pub slot: Slot,
+    /// The kind of the rows.
+    pub kind: RowKind,
     /// The rows, encoded.
     pub rows: Vec<u8>,
     /// The digest of the whole slot, if these are its last rows.
     pub digest: Option<Digest>,
+}
+
+/// The place of the next block. A node of another release may continue from it.
+#[derive(Message)]
+struct Bookmark {
+    #[prost(uint32, tag = "1")]
+    slot: u32,
+    #[prost(enumeration = "RowKind", tag = "2")]
+    kind: i32,
+    #[prost(bytes = "vec", tag = "3")]
+    from: Vec<u8>,
+    /// The fields of the slot's digest so far.
+    #[prost(int64, tag = "4")]
+    rows: i64,
+    #[prost(int64, tag = "5")]
+    bytes: i64,
+    #[prost(fixed64, tag = "6")]
+    hash: u64,
+    /// Always set, so that no bookmark is empty.
+    #[prost(bool, tag = "7")]
+    is_set: bool,
 }
 
 impl ShardRows {
@@ -47,8 +84,9 @@ impl ShardRows {
         let owned = record.slots.iter().flat_map(|range| range.slots());
         let mut slots: Vec<Slot> = owned.filter(|slot| wanted(*slot)).collect();
         slots.reverse();
-        let (from, digest) = (Vec::new(), Digest::default());
-        Ok(ShardRows { reader, snapshot, slots, from, digest, with_mail: false, is_at_mail: false })
+        let (kind, from, digest) = (RowKind::Outcomes, Vec::new(), Digest::default());
+        let (with_mail, with_outcomes) = (false, false);
+        Ok(ShardRows { reader, snapshot, slots, kind, from, digest, with_mail, with_outcomes })
     }
 
     /// Whether each slot's mail rows follow its plugin's rows. By default they do not.
@@ -57,9 +95,32 @@ impl ShardRows {
         ShardRows { with_mail, ..self }
     }
 
-    /// Whether the next block has mail rows.
-    pub fn is_at_mail(&self) -> bool {
-        self.is_at_mail
+    /// Whether each slot's outcomes precede its plugin's rows. By default they do not.
+    #[must_use]
+    pub fn with_outcomes(self, with_outcomes: bool) -> Self {
+        ShardRows { with_outcomes, ..self }
+    }
+
+    /// The place of the next block, for [`ShardRows::skip_to`].
+    pub fn bookmark(&self) -> Vec<u8> {
+        let slot = self.slots.last().map_or(u32::MAX, |slot| slot.0);
+        let (kind, from, Digest { rows, bytes, hash }) =
+            (self.kind.into(), self.from.clone(), self.digest);
+        let (rows, bytes) = (rows.cast_signed(), bytes.cast_signed());
+        Bookmark { slot, kind, from, rows, bytes, hash, is_set: true }.encode_to_vec()
+    }
+
+    /// Skips the blocks before a bookmark; none if that is malformed. An empty one skips nothing.
+    pub fn skip_to(&mut self, bookmark: &[u8]) -> Option<()> {
+        let Bookmark { slot, kind, from, rows, bytes, hash, .. } =
+            Bookmark::decode(bookmark).ok()?;
+        self.slots.retain(|own| own.0 >= slot);
+        if self.slots.last() == Some(&Slot(slot)) {
+            (self.kind, self.from) = (kind.try_into().ok()?, from);
+            self.digest =
+                Digest { rows: rows.try_into().ok()?, bytes: bytes.try_into().ok()?, hash };
+        }
+        Some(())
     }
 
     /// Whether any of the shard's slots has ever sent a message.
@@ -98,34 +159,61 @@ impl ShardRows {
     /// [`QueryError::NoShard`] if the replica was removed or its slots changed: the rows may be gone.
     pub fn next_block(&mut self, bytes: usize) -> Result<Option<RowBlock>, QueryError> {
         let Some(&slot) = self.slots.last() else { return Ok(None) };
-        let (mut rows, mut next) = (Vec::new(), None);
-        let (digest, is_mail) = (&mut self.digest, self.is_at_mail);
+        let (mut kind, mut rows) = (self.kind, Vec::new());
+        let mut next = self.read(slot, bytes, &mut rows)?;
+        if kind == RowKind::Outcomes && rows.is_empty() {
+            (kind, self.kind, self.from) = (RowKind::Plugin, RowKind::Plugin, Vec::new());
+            next = self.read(slot, bytes, &mut rows)?;
+        }
+        let mut digest = None;
+        self.kind = match kind {
+            _ if next.is_some() => kind,
+            RowKind::Outcomes => RowKind::Plugin,
+            RowKind::Plugin
+                if self.with_mail && contents::has_mail_rows(slot, &self.reader.view)? =>
+            {
+                RowKind::Mail
+            }
+            RowKind::Plugin | RowKind::Mail => {
+                digest = Some(std::mem::take(&mut self.digest));
+                self.slots.pop();
+                RowKind::Outcomes
+            }
+        };
+        self.reader.check_present()?;
+        self.from = next.unwrap_or_default();
+        Ok(Some(RowBlock { slot, kind, rows, digest }))
+    }
+
+    /// Fills a block with rows of the current kind. Returns the first key that did not fit.
+    fn read(
+        &mut self,
+        slot: Slot,
+        bytes: usize,
+        rows: &mut Vec<u8>,
+    ) -> Result<Option<Vec<u8>>, QueryError> {
+        let ShardRows { reader, snapshot, kind, from, digest, with_outcomes, .. } = self;
+        let (kind, mut next) = (*kind, None);
         let mut take = |key: &[u8], value: &[u8]| {
             if !rows.is_empty() && rows.len() + ROW_OVERHEAD + key.len() + value.len() > bytes {
                 next = Some(key.to_vec());
                 return ControlFlow::Break(());
             }
-            push_row(&mut rows, key, value);
-            match is_mail {
-                true => digest.add_mail(key, value),
-                false => digest.add(key, value),
+            push_row(rows, key, value);
+            match kind {
+                RowKind::Outcomes => {}
+                RowKind::Plugin => digest.add(key, value),
+                RowKind::Mail => digest.add_mail(key, value),
             }
             ControlFlow::Continue(())
         };
-        match is_mail {
-            true => self.reader.view.scan_mail(slot, &self.from, None, &mut take)?,
-            false => self.snapshot.scan_uncached(slot, &self.from, &mut take)?,
+        let (view, shard, time_ms) = (&reader.view, reader.shard(), reader.applied.time_ms);
+        match kind {
+            RowKind::Outcomes if !*with_outcomes => {}
+            RowKind::Outcomes => SavedShard { view, shard, time_ms }.scan(slot, from, &mut take)?,
+            RowKind::Plugin => snapshot.scan_uncached(slot, from, &mut take)?,
+            RowKind::Mail => view.scan_mail(slot, from, None, &mut take)?,
         }
-        if next.is_none() {
-            self.is_at_mail =
-                self.with_mail && !is_mail && contents::has_mail_rows(slot, &self.reader.view)?;
-        }
-        self.reader.check_present()?;
-        let digest = (next.is_none() && !self.is_at_mail).then(|| std::mem::take(&mut self.digest));
-        if digest.is_some() {
-            self.slots.pop();
-        }
-        self.from = next.unwrap_or_default();
-        Ok(Some(RowBlock { slot, rows, digest }))
+        Ok(next)
     }
 }

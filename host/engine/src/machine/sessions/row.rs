@@ -1,5 +1,7 @@
 //! One session's row in one slot: the outcomes that its client may still ask for.
 
+pub(in crate::machine) mod saved;
+
 use bytes::Bytes;
 use prost::Message;
 use raft_kv_storage::StorageError;

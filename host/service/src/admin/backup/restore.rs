@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use raft_kv_controller::ChangeOutcome;
-use raft_kv_engine::{ShardChange, plugin_id};
+use raft_kv_engine::{ShardChange, plugin_id, saved_outcomes};
 use raft_kv_peer::Forward;
 use raft_kv_proto::{
+    FeatureLevel,
     keyspace::RestoreMark,
     rows::{MAX_BLOCK_BYTES, rows_of, split_mail_mark},
     v1::{self, restore_shard_request::Step},
@@ -32,7 +33,8 @@ impl BackupFront {
     /// waits for the other nodes, which admit clients by their own routing tables.
     ///
     /// # Errors
-    /// [`ServiceError::Conflict`] if the shard refuses the step or is being deleted.
+    /// [`ServiceError::Conflict`] if the shard refuses the step or is being deleted, or if the backup needs users
+    /// and a node checks none.
     pub async fn restore_shard(
         &self,
         request: v1::RestoreShardRequest,
@@ -47,6 +49,9 @@ impl BackupFront {
                 name: request.group.to_string(),
             }
         })?;
+        if request.needs_users && step != RestoreStep::Abort {
+            self.check_protected().await?;
+        }
         if matches!(step, RestoreStep::Seal | RestoreStep::Open) {
             self.check_not_deleted(route.group).await?;
         }
@@ -83,6 +88,21 @@ impl BackupFront {
                 Err(ServiceError::of_rejection(Rejection::StaleEpoch, &shard.name))
             }
         }
+    }
+
+    /// Refuses a cluster in which a node serves anyone.
+    async fn check_protected(&self) -> Result<(), ServiceError> {
+        let copy = self.meta.copy().clone();
+        if copy.users().settings().required {
+            return Ok(());
+        }
+        let open = self.confirmations.confirm_access(copy.version).await.open;
+        let Some(node) = open.first() else { return Ok(()) };
+        let message = format!(
+            "the backup is of a cluster that checks users, and node {node} would serve its data to \
+             anyone: turn authentication on first"
+        );
+        Err(ServiceError::Conflict { message })
     }
 
     /// Lifts the keyspace's mark if `step` has ended its restore: the client may not know marks.
@@ -163,12 +183,26 @@ impl BackupFront {
         }
     }
 
+    fn check_outcomes(&self, block: &[u8]) -> Result<(), ServiceError> {
+        let (level, needed) = (self.meta.level(), FeatureLevel::DEFAULTS);
+        if level < needed {
+            let reason = format!(
+                "outcomes require feature level {needed}, and this node knows of level {level}"
+            );
+            return Err(ServiceError::ShardUnavailable { shard: META_NAME.to_owned(), reason });
+        }
+        let limit = "outcomes from a backup";
+        let malformed =
+            || ServiceError::invalid("rows", limit, &format!("this block has to be {limit}"));
+        saved_outcomes(block).map(drop).ok_or_else(malformed)
+    }
+
     /// Writes a block of rows into a slot of a shard that is being restored.
     ///
     /// # Errors
     /// [`ServiceError::Conflict`] if the shard takes no rows of this backup.
     pub async fn restore_rows(&self, request: v1::RestoreRowsRequest) -> Result<(), ServiceError> {
-        let v1::RestoreRowsRequest { backup, slot, rows, .. } = request;
+        let v1::RestoreRowsRequest { backup, slot, rows, are_outcomes, .. } = request;
         if rows.len() > MAX_BLOCK_BYTES || rows_of(&rows).is_none() {
             let limit = format!("whole rows of at most {MAX_BLOCK_BYTES} bytes");
             return Err(ServiceError::invalid(
@@ -179,7 +213,10 @@ impl BackupFront {
         }
         let (slot, is_mail) = split_mail_mark(slot);
         let (keyspace, absolute, route) = self.locate(slot)?;
-        let command = if is_mail {
+        let command = if are_outcomes {
+            self.check_outcomes(&rows)?;
+            BackupId(backup).outcomes_command(absolute, rows)
+        } else if is_mail {
             check_mail(&rows, keyspace.slots)?;
             BackupId(backup).mail_command(absolute, rows)
         } else {
