@@ -44,7 +44,9 @@ pub use object::{Method, ObjectCommand};
 pub use outbox::OutboxCommand;
 pub use plugin::{Activate, Call, Checks, Logs, PluginCommand, RollBack, Rows};
 pub use timer::TimerCommand;
-pub use user::{AddUser, AuthCommand, ImportUsers, Revoke, Rights, Rotate, UserCommand, Users};
+pub use user::{
+    AddUser, AuthCommand, ImportUsers, Revoke, Rights, Rotate, TokenLifetime, UserCommand, Users,
+};
 pub use watch::Watch;
 pub use workflow::{Run, WorkflowCommand};
 

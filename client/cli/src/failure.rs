@@ -53,8 +53,6 @@ pub enum Failure {
     NoSuchPlugin(String),
     #[error("there is no user {0} in {path}", path = .1.display())]
     NoSuchUser(String, PathBuf),
-    #[error("the cluster has no user {0}: see `user list`, or name a file with --auth-file")]
-    NoSuchClusterUser(String),
     /// A revocation is stored, but a node may not enforce it yet.
     #[error("{0}")]
     Unconfirmed(String),
@@ -136,7 +134,6 @@ impl Failure {
             | Self::NoSuchRun(_)
             | Self::NoSuchShard(_)
             | Self::NoSuchPlugin(_)
-            | Self::NoSuchClusterUser(_)
             | Self::NoSuchUser(..) => (Exit::NotFound, "not_found"),
             Self::NoKeyspace(_) => (Exit::NotServed, "unknown_keyspace"),
             Self::NoKeyspaceToList(_) => (Exit::NotFound, "unknown_keyspace"),

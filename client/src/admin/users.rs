@@ -82,18 +82,29 @@ impl UserRights {
 pub struct NewToken {
     secret: String,
     valid_for_ms: u64,
+    never_expires: bool,
 }
 
 impl NewToken {
-    /// A random token that never expires.
+    /// A random token. A new user's never expires, and in a rotation it gets the lifetime of the last one.
     pub fn generate() -> Self {
         let bytes: [u8; 32] = OsRng.unwrap_err().random();
-        NewToken { secret: format!("rkv_{}", hex::encode(bytes)), valid_for_ms: 0 }
+        NewToken {
+            secret: format!("rkv_{}", hex::encode(bytes)),
+            valid_for_ms: 0,
+            never_expires: false,
+        }
     }
 
     /// Lets it expire this long after the cluster has accepted it.
     pub fn valid_for(mut self, time: Duration) -> Self {
-        self.valid_for_ms = milliseconds(time);
+        (self.valid_for_ms, self.never_expires) = (milliseconds(time), false);
+        self
+    }
+
+    /// Lets it last, also in a rotation of a token that expires.
+    pub fn never_expiring(mut self) -> Self {
+        (self.valid_for_ms, self.never_expires) = (0, true);
         self
     }
 
@@ -165,7 +176,7 @@ impl Users {
         self.call(request, |mut users, request| async move { users.grant(request).await }).await
     }
 
-    /// Takes those of the rights that a user has. A wider role that covers them stays.
+    /// Takes rights from a user. It is refused if the user lacks one, or keeps a wider role that covers one.
     pub async fn revoke(&self, name: &str, rights: UserRights) -> Result<UserChange> {
         let request = change(name, rights);
         self.call(request, |mut users, request| async move { users.revoke(request).await }).await
@@ -175,7 +186,7 @@ impl Users {
     pub async fn rotate(&self, name: &str, token: &NewToken, old: OldTokens) -> Result<UserChange> {
         let mut request = v1::RotateTokenRequest::default();
         (request.name, request.token_hash) = (name.to_owned(), token.hash());
-        request.valid_for_ms = token.valid_for_ms;
+        (request.valid_for_ms, request.never_expires) = (token.valid_for_ms, token.never_expires);
         match old {
             OldTokens::Revoke => {}
             OldTokens::Overlap(time) => request.overlap_ms = milliseconds(time),

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use raft_kv_plugin_etcd::protocol::{
-    NO_END,
+    NO_END, ROUTING_KEY,
     auth::{
         Accounts, Action, ChangeAccounts, LoadAccounts, NO_SUCH_ROLE, NO_SUCH_USER, Permission,
         ROOT,
@@ -28,7 +28,7 @@ use crate::{
     api::{self, permission::Type},
     error,
     front::decode,
-    store::{Effect, Store},
+    store::{Effect, Store, is_outdated},
 };
 use policy::Policy;
 
@@ -52,6 +52,25 @@ impl Credentials {
     /// Whether a token has the form of those that keyspaces issue.
     pub fn is_keyspace_token(token: &str) -> bool {
         token.starts_with(TOKEN_PREFIX)
+    }
+}
+
+impl EtcdFront {
+    /// Whether a keyspace runs the plugin with authentication enabled, as this node's replica has it.
+    pub async fn guards(self: &Arc<Self>, options: CallOptions) -> Result<bool, Status> {
+        let is_etcd = {
+            let table = self.routing.table();
+            table.route(options.keyspace, ROUTING_KEY).is_ok_and(|(_, route)| route.is_etcd())
+        };
+        if !is_etcd {
+            return Ok(false);
+        }
+        let (store, mut call) = (Store::open(self, options)?.unchecked(), LoadAccounts::default());
+        call.known = Some(0);
+        match store.query_call(&call, Consistency::Stale).await {
+            Err(status) if is_outdated(&status) => Ok(false),
+            answered => Ok(answered?.answer.access != 0),
+        }
     }
 }
 

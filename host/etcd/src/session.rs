@@ -42,7 +42,7 @@ impl Write<'_> {
     pub fn once(&self, not_after_ms: u64) -> Once {
         let Write { session, sequence } = *self;
         let acked_below = session.numbers.lock().open.first().copied().unwrap_or(sequence);
-        Once { session: session.id, sequence, not_after_ms, acked_below }
+        Once { session: session.id, sequence, not_after_ms, acked_below, is_of_key: false }
     }
 }
 

@@ -46,6 +46,11 @@ impl Caller {
         *CALLER
     }
 
+    /// Whether this is [`Caller::web`].
+    pub(super) fn is_web(self) -> bool {
+        self.name() == WEB
+    }
+
     /// The user's name: 1 to [`Caller::MAX_NAME_BYTES`] ASCII characters, the same on every node.
     pub fn name(self) -> &'static str {
         &self.0.name
@@ -123,7 +128,7 @@ impl Caller {
 
     /// Only its plugin knows the keys of an opaque command or query, whatever its routing key is.
     pub(super) fn check_opaque(self, keyspace: &str, role: Role) -> Result<(), ServiceError> {
-        if self.name() == WEB {
+        if self.is_web() {
             return Ok(());
         }
         self.check(keyspace, role, b"", || "on all keys, which a call of a plugin needs".to_owned())
@@ -159,6 +164,11 @@ impl Caller {
     }
 
     fn lacks(self, keyspace: &str, role: Role, scope: &str) -> ServiceError {
+        // Its clients go on trying, since a restore may bring the keyspace back.
+        if self.0.roles.load().have_ended_in(keyspace) {
+            let message = format!("there is no keyspace {keyspace}: it was deleted");
+            return ServiceError::NoKeyspace { name: keyspace.to_owned(), message };
+        }
         let (place, flag) = match keyspace {
             DEFAULT_KEYSPACE => Default::default(),
             name => (format!("in keyspace {name}, "), format!(" --keyspace {name}")),

@@ -3,9 +3,33 @@
 //! A version of the cluster's state is *confirmed* once its rules are in force and on disk, so that
 //! neither an open stream nor a restart can bring an earlier right back.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, OnceLock},
+    time::{Duration, Instant},
+};
 
+use futures::future::BoxFuture;
 use tokio::{sync::watch, time::timeout};
+
+use crate::{KeyspaceId, ServiceError, UsersInForce};
+
+/// The node's entrance, which decides on access and has the node's files.
+pub trait NodeAccess: Send + Sync {
+    /// Puts the cluster's users in force.
+    fn enforce(&self, users: UsersInForce);
+
+    /// Whether it refuses callers without credentials.
+    fn checks_users(&self) -> bool;
+
+    /// Whether the node could not start again if the cluster ceased to require authentication.
+    fn relies_on_requirement(&self) -> bool;
+
+    /// The entries of the node's files that open a keyspace of this name, for a message.
+    fn file_entries_of(&self, keyspace: &str) -> Vec<String>;
+
+    /// Whether etcd's users guard a keyspace, as far as this node's replica knows.
+    fn has_own_users(&self, keyspace: KeyspaceId) -> BoxFuture<'_, Result<bool, ServiceError>>;
+}
 
 /// Why a node cannot rely on its copy of the cluster's users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +54,7 @@ impl UserDoubt {
 }
 
 #[derive(Default)]
-pub(super) struct Enforcement(watch::Sender<Progress>);
+pub(super) struct Enforcement(watch::Sender<Progress>, OnceLock<Arc<dyn NodeAccess>>);
 
 #[derive(Default)]
 struct Progress {
@@ -40,7 +64,8 @@ struct Progress {
     write_error: Option<String>,
     /// The entrance checks the rules of this version.
     in_force: u64,
-    checks_users: bool,
+    /// None while the node checks no users.
+    checks_since: Option<Instant>,
     doubt: Option<UserDoubt>,
 }
 
@@ -51,6 +76,14 @@ impl Progress {
 }
 
 impl Enforcement {
+    pub(super) fn set_entrance(&self, entrance: Arc<dyn NodeAccess>) {
+        assert!(self.1.set(entrance).is_ok(), "a node has one entrance");
+    }
+
+    pub(super) fn entrance(&self) -> &dyn NodeAccess {
+        &**self.1.get().expect("the feed of users is made before the node serves")
+    }
+
     /// The newest version that is confirmed.
     pub(super) fn confirmed(&self) -> u64 {
         self.0.borrow().confirmed()
@@ -70,7 +103,12 @@ impl Enforcement {
 
     /// Whether the node refuses callers without credentials.
     pub(super) fn checks_users(&self) -> bool {
-        self.0.borrow().checks_users
+        self.0.borrow().checks_since.is_some()
+    }
+
+    /// Whether it has done so for this long, without a restart.
+    pub(super) fn has_checked_for(&self, time: Duration) -> bool {
+        self.0.borrow().checks_since.is_some_and(|since| since.elapsed() >= time)
     }
 
     pub(super) fn doubt(&self) -> Option<UserDoubt> {
@@ -86,8 +124,9 @@ impl Enforcement {
 
     pub(super) fn note_in_force(&self, version: u64, checks_users: bool, doubt: Option<UserDoubt>) {
         self.0.send_modify(|progress| {
-            (progress.in_force, progress.checks_users) = (version, checks_users);
-            progress.doubt = doubt;
+            let since = progress.checks_since.unwrap_or_else(Instant::now);
+            (progress.in_force, progress.doubt) = (version, doubt);
+            progress.checks_since = checks_users.then_some(since);
         });
     }
 }

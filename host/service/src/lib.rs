@@ -87,7 +87,7 @@ pub use caller::{
 };
 pub use courier::{Backlog, Couriers, Trouble};
 pub use endpoints::{Endpoint, Endpoints};
-pub use enforcement::UserDoubt;
+pub use enforcement::{NodeAccess, UserDoubt};
 pub use error::{FailureKind, ServiceError};
 pub use inventory::{Entries, Entry, Inventory};
 pub use kv::{
@@ -173,6 +173,8 @@ pub struct Once {
     pub not_after_ms: u64,
     /// The client needs no results below this sequence number.
     pub acked_below: u64,
+    /// The node has derived it from an idempotency key, so the caller could not choose its numbers.
+    pub is_of_key: bool,
 }
 
 /// This node's identity.

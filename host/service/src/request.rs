@@ -147,7 +147,13 @@ mod tests {
         let logged = |key: &'static str, takes_key| {
             let terms = RequestTerms {
                 kind: RequestKind::Apply,
-                once: Some(Once { session: 1, sequence: 1, not_after_ms: 1, acked_below: 0 }),
+                once: Some(Once {
+                    session: 1,
+                    sequence: 1,
+                    not_after_ms: 1,
+                    acked_below: 0,
+                    is_of_key: false,
+                }),
                 operation: OperationKind::Apply,
             };
             let command = command(Slot(0), key.as_bytes(), "add".into(), terms);

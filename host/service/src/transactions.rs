@@ -34,8 +34,8 @@ use raft_lite::{Budget, Command, MultiRaft, NodeId, Tenant};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    Admission, CallOptions, KeyspaceId, KeyspaceRoute, LocalNode, RequestKind, RequestTerms,
-    Routing, ServiceError, WriteOptions,
+    Admission, CallOptions, KeyspaceId, KeyspaceRoute, LocalNode, MetaWatch, RequestKind,
+    RequestTerms, Routing, ServiceError, WriteOptions,
     admission::Counting,
     gate::Gate,
     handles::Handles,
@@ -137,6 +137,7 @@ pub struct Transactions {
     raft: Arc<MultiRaft>,
     machine: Arc<Machine>,
     here: NodeId,
+    meta: Arc<MetaWatch>,
     routing: Arc<Routing>,
     admission: Arc<Admission>,
     gate: Arc<Gate>,
@@ -167,6 +168,7 @@ impl Transactions {
             raft: Arc::clone(&node.raft),
             machine: Arc::clone(&node.machine),
             here: node.info.number,
+            meta: Arc::clone(&handles.meta),
             routing: Arc::clone(&handles.routing),
             admission: Arc::clone(&handles.admission),
             gate: Arc::clone(&handles.gate),
@@ -240,7 +242,10 @@ impl Transactions {
         let _room = room.ok_or_else(|| ServiceError::of_bound(Bound::NodeRequestBytes))?;
         let (home, runs) = (Arc::clone(&admitted.home), [(admitted.operation, 1)]);
         let counting = Counting::start(&self.admission, &home, &runs);
-        let mut answer = self.run_transaction(&mut admitted).await;
+        let mut answer = match self.decision_without_user(options, &admitted).await {
+            Some(first) => first,
+            None => self.run_transaction(&mut admitted).await,
+        };
         if let Err(TransactionError { call: Some(place), error, .. }) = &mut answer
             && let Some(call) =
                 admitted.coordinator.calls().iter().find(|call| call.place as usize == *place)
@@ -385,6 +390,18 @@ impl Transactions {
             }
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// The answer of an attempt that came before users were checked.
+    async fn decision_without_user(
+        &self,
+        options: WriteOptions,
+        admitted: &Admitted,
+    ) -> Option<Answer> {
+        let session = self.meta.session_without_user(options.once, options.call.caller)?;
+        let own = Some(admitted.coordinator.session()).filter(|own| own.session != 0)?;
+        let id = Command { session, ..own.clone() };
+        Box::pin(self.first_decision(&id, Reach::Logged, admitted)).await
     }
 
     /// The answer that the home's session holds.

@@ -13,7 +13,9 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-use super::{LocalNode, MetaWatch, RequestRouter, Routing, UserDoubt, meta_client::MetaClient};
+use super::{
+    LocalNode, MetaWatch, NodeAccess, RequestRouter, Routing, UserDoubt, meta_client::MetaClient,
+};
 
 /// While a token is due to expire, the cluster's time is read at least this often, because it can jump.
 const CLOCK_INTERVAL: Duration = Duration::from_millis(500);
@@ -33,9 +35,6 @@ pub struct UsersInForce {
     pub may_lack_tokens: bool,
 }
 
-/// Puts users in force, and returns whether the node checks users now.
-type Enforce = Box<dyn Fn(UsersInForce) -> bool + Send + Sync>;
-
 /// See the module.
 pub struct UserFeed {
     node_id: String,
@@ -43,9 +42,10 @@ pub struct UserFeed {
     meta: Arc<MetaWatch>,
     meta_client: Arc<MetaClient>,
     routing: Arc<Routing>,
-    enforce: Enforce,
     /// Whether the stored copy had users. A cluster without any is spared the lookup at a start.
     began_with_users: bool,
+    /// Whether the node checked users at its start, so that it may do so without the cluster's requirement.
+    began_checking: bool,
     /// The copy has every change that meta acknowledged before this moment.
     fresh_at: watch::Sender<Option<Instant>>,
     fed: Mutex<Option<Fed>>,
@@ -59,24 +59,21 @@ struct Fed {
     may_lack_tokens: bool,
     /// No token expires after the first of these times and before the second.
     valid_ms: (u64, u64),
-    checks_users: bool,
 }
 
 impl UserFeed {
     /// Puts the users of the node's present copy in force.
-    pub fn new(
-        node: &LocalNode,
-        router: &RequestRouter,
-        enforce: impl Fn(UsersInForce) -> bool + Send + Sync + 'static,
-    ) -> Self {
+    pub fn new(node: &LocalNode, router: &RequestRouter, entrance: Arc<dyn NodeAccess>) -> Self {
+        let began_checking = entrance.checks_users();
+        router.meta.enforcement.set_entrance(entrance);
         let feed = UserFeed {
             node_id: node.info.node_id.clone(),
             folder: node.network.folder(),
             meta: Arc::clone(&router.meta),
             meta_client: Arc::clone(&router.meta_client),
             routing: Arc::clone(&router.routing),
-            enforce: Box::new(enforce),
             began_with_users: router.meta.copy().users().version() > 0,
+            began_checking,
             fresh_at: watch::Sender::new(None),
             fed: Mutex::default(),
         };
@@ -101,7 +98,7 @@ impl UserFeed {
     pub async fn keep_fresh(self: Arc<Self>) {
         let mut copies = self.meta.subscribe();
         loop {
-            let limit = max_age(&copies.borrow_and_update());
+            let limit = self.max_age(&copies.borrow_and_update());
             let mut next = None;
             let has_lost_copy = self.meta.has_lost_copy.load(Ordering::Acquire);
             let is_first = self.began_with_users && self.fresh_at.borrow().is_none();
@@ -118,7 +115,7 @@ impl UserFeed {
             }
             tokio::select! {
                 () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {}
-                changed = copies.wait_for(|copy| max_age(copy) != limit) => {
+                changed = copies.wait_for(|copy| self.max_age(copy) != limit) => {
                     if changed.is_err() { return }
                 }
             }
@@ -138,7 +135,7 @@ impl UserFeed {
             let copy = self.meta.copy();
             (Arc::clone(&copy), self.meta.may_predate_users())
         };
-        let (users, limit, now) = (copy.users(), max_age(&copy), Instant::now());
+        let (users, limit, now) = (copy.users(), self.max_age(&copy), Instant::now());
         if fed.as_ref().is_some_and(|fed| fed.doubt.is_none() && fed.max_age != limit) {
             // A new limit counts from its arrival, or every node would refuse until its first lookup.
             fresh_at = Some(now);
@@ -160,20 +157,18 @@ impl UserFeed {
                 != (users.version(), doubt, may_lack_tokens)
                 || !(from..until).contains(&now_ms)
         });
+        let entrance = self.meta.enforcement.entrance();
+        if fed.is_none() {
+            entrance.enforce(UsersInForce { users: users.clone(), now_ms, doubt, may_lack_tokens });
+        }
         let fed = fed.get_or_insert_with(|| Fed {
             version: users.version(),
             max_age: limit,
             doubt,
             may_lack_tokens,
             valid_ms: expiries_around(users, now_ms),
-            checks_users: (self.enforce)(UsersInForce {
-                users: users.clone(),
-                now_ms,
-                doubt,
-                may_lack_tokens,
-            }),
         });
-        self.meta.enforcement.note_in_force(copy.version, fed.checks_users, doubt);
+        self.meta.enforcement.note_in_force(copy.version, entrance.checks_users(), doubt);
         let until_expiry = Duration::from_millis(fed.valid_ms.1.saturating_sub(now_ms));
         let clock = (fed.valid_ms != (0, u64::MAX)).then(|| until_expiry.min(CLOCK_INTERVAL));
         clock.into_iter().chain(fresh_for.filter(|left| !left.is_zero())).min()
@@ -185,11 +180,15 @@ impl UserFeed {
         let own = copy.nodes.get(&self.node_id);
         copy.version > 0 && own.is_some_and(|own| own.folder.is_none_or(|one| one == self.folder))
     }
-}
 
-fn max_age(copy: &MetaState) -> Option<Duration> {
-    let limit = Duration::from_millis(copy.users().settings().max_age_ms);
-    (!limit.is_zero()).then_some(limit)
+    /// The default limit spares a node that checks none of the cluster's users.
+    fn max_age(&self, copy: &MetaState) -> Option<Duration> {
+        let (users, settings) = (copy.users(), copy.users().settings());
+        let checks_any =
+            settings.required || (self.began_checking && users.iter().next().is_some());
+        let applies = checks_any || settings.max_age_ms != 0;
+        settings.age_limit_ms().filter(|_| applies).map(Duration::from_millis)
+    }
 }
 
 /// The last expiry of a token up to now, and the next one.

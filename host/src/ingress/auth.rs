@@ -134,10 +134,19 @@ impl Auth {
         Gate::new(&self.users, self.web.as_deref())
     }
 
-    /// Puts the cluster's users in force, and returns whether the node checks users now.
-    pub(crate) fn enforce(&self, cluster: UsersInForce) -> bool {
+    /// Puts the cluster's users in force.
+    pub(crate) fn enforce(&self, cluster: UsersInForce) {
         self.users.set_cluster(cluster);
-        self.checks_users()
+    }
+
+    /// Has the node check users until it stops, because nothing else guards its port.
+    pub(crate) fn keep_closed(&self) {
+        self.users.keep_closed();
+    }
+
+    /// Whether the node could not start again if its cluster ceased to require authentication.
+    pub(crate) fn relies_on_requirement(&self) -> bool {
+        self.users.rules().relies_on_requirement
     }
 
     /// Whether the node has a file of users, or acts on its cluster's requirement.
@@ -169,7 +178,21 @@ impl Auth {
         self.users.rules().ignored.clone()
     }
 
-    /// The users who have roles or their home in a keyspace of this name, sorted.
+    /// The entries of this node's files that open a keyspace of this name.
+    pub(crate) fn file_entries_of_keyspace(&self, name: &str) -> Vec<String> {
+        let rules = self.users.rules();
+        let users = rules.file.iter().flat_map(|file| &file.users).filter(|(user, roles)| {
+            roles.keyspaces.contains_key(name) && rules.ignored.binary_search(user).is_err()
+        });
+        // A node without users serves everyone anyway.
+        let web = self
+            .web()
+            .filter(|web| rules.checks_users && web.opens(name))
+            .map(|_| "the web file".to_owned());
+        web.into_iter().chain(users.map(|(user, _)| format!("user {user}"))).collect()
+    }
+
+    /// The users who have roles in a keyspace of this name, sorted.
     pub(crate) fn users_of_keyspace(&self, name: &str) -> Vec<String> {
         self.users.of_keyspace(name)
     }

@@ -83,6 +83,12 @@ impl Web {
         self.entries.load_full()
     }
 
+    /// Whether end users or webhooks may reach a keyspace of this name.
+    pub(super) fn opens(&self, keyspace: &str) -> bool {
+        self.site(keyspace)
+            .is_some_and(|site| !site.issuers.is_empty() || !site.webhooks.is_empty())
+    }
+
     /// Some if the request comes from an origin that its keyspace lists.
     pub(super) fn cors<B>(&self, request: &Request<B>) -> Option<Cors> {
         let origin = request.headers().get(header::ORIGIN)?;

@@ -85,7 +85,7 @@ pub(super) async fn listen(config: &mut NodeConfig) -> Result<(Listener, SocketA
         );
     }
     if !is_local {
-        config.tls.check_beyond_loopback(bound)?;
+        tls::check_beyond_loopback(config, bound)?;
     }
     let tls = tls::load(config, &advertised)?;
     let peers = bind_for_peers(bound, config.tls.peer_port_offset).await?;

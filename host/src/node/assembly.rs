@@ -1,5 +1,7 @@
 //! Constructs the parts of the service, and starts their tasks.
 
+mod entrance;
+
 use std::sync::Arc;
 
 use raft_kv_etcd::EtcdFront;
@@ -54,8 +56,8 @@ pub(super) fn construct(
     let endpoints = Arc::clone(&router.endpoints);
     let inventory = move || sources.inventory(&endpoints);
     let admin = AdminFront::new(node, &router, &plugins, &agent, tenant_limits, inventory);
-    let auth = config.auth.clone();
-    let user_feed = Arc::new(UserFeed::new(node, &router, move |users| auth.enforce(users)));
+    let entrance = entrance::Access { auth: config.auth.clone(), etcd: Arc::downgrade(&etcd) };
+    let user_feed = Arc::new(UserFeed::new(node, &router, Arc::new(entrance)));
     let requires_join_token = config.join.requires_token;
     let throttle = Throttle::new(&config.limits.callers);
     Parts {

@@ -5,7 +5,7 @@ use std::{fs::File, net::SocketAddr, sync::Arc};
 use raft_kv_peer::{Address, Dialer};
 use raft_kv_tls::{Certificates, Files, TlsError};
 
-use super::{NodeConfig, NodeError};
+use super::{NodeConfig, NodeError, stored_copy};
 use crate::ingress::{Listener, NodeTls, TlsMode};
 
 /// How a node's connections are protected.
@@ -19,13 +19,13 @@ pub struct TlsSettings {
     pub mode: TlsMode,
     /// How far above its advertised port each node serves other nodes; 0 for the same port.
     pub peer_port_offset: u16,
-    /// The operator accepts plain text beyond loopback.
+    /// The operator accepts plain text and unauthenticated clients beyond loopback.
     pub insecure: bool,
 }
 
 impl TlsSettings {
     /// Refuses to take plain text from other machines, unless the operator accepts that.
-    pub(super) fn check_beyond_loopback(&self, bound: SocketAddr) -> Result<(), NodeError> {
+    fn check_plain_text(&self, bound: SocketAddr) -> Result<(), NodeError> {
         let missing = match (&self.clients, &self.peers) {
             _ if self.insecure => return Ok(()),
             (None, None) => "set --tls-cert and --tls-key, and ca, cert and key under [peers]",
@@ -41,6 +41,30 @@ impl TlsSettings {
     }
 }
 
+/// Makes sure that other machines need TLS and a credential, now and while the node runs.
+pub(super) fn check_beyond_loopback(
+    config: &NodeConfig,
+    bound: SocketAddr,
+) -> Result<(), NodeError> {
+    let tls = &config.tls;
+    tls.check_plain_text(bound)?;
+    if tls.insecure || tls.clients.as_ref().is_some_and(|files| files.ca.is_some()) {
+        return Ok(());
+    }
+    // Such a node has yet to learn whether its cluster requires authentication.
+    let is_joining = config.join.through.is_some() && stored_copy(&config.data_dir).is_none();
+    if !config.auth.checks_users() && !is_joining {
+        return Err(NodeError::Config(format!(
+            "this node would authenticate no client on {bound}, so everyone who reaches it could read \
+             and change all data: set --auth-file or --tls-client-ca (docs/operate/users.md), or \
+             accept the risk with --insecure. With an empty data folder, --join a cluster that \
+             requires authentication"
+        )));
+    }
+    config.auth.keep_closed();
+    Ok(())
+}
+
 /// Loads the certificates, and follows their files from now on.
 pub(super) fn load(config: &NodeConfig, advertised: &Address) -> Result<Arc<NodeTls>, NodeError> {
     let TlsSettings { clients, peers, mode, .. } = config.tls.clone();
@@ -54,7 +78,6 @@ pub(super) fn load(config: &NodeConfig, advertised: &Address) -> Result<Arc<Node
         );
     }
     let has_client_ca = clients.as_ref().is_some_and(|files| files.ca.is_some());
-    let has_users = config.auth.checks_users();
     let unusable =
         |whom: &str, error: TlsError| NodeError::Config(format!("TLS for {whom}: {error}"));
     let clients = clients.map(Certificates::for_clients).transpose();
@@ -73,12 +96,6 @@ pub(super) fn load(config: &NodeConfig, advertised: &Address) -> Result<Arc<Node
         tracing::warn!(
             "other nodes are not authenticated, so any caller can pose as one and read and change \
              all data: set ca, cert and key under [peers]"
-        );
-    }
-    if clients.is_some() && !has_client_ca && !has_users {
-        tracing::warn!(
-            "clients are not authenticated, so every caller can read and change all data: set \
-             --tls-client-ca, or --auth-file"
         );
     }
     NodeTls::start(clients, peers, mode, has_client_ca).map_err(NodeError::Config)

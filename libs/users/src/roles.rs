@@ -1,6 +1,10 @@
 //! Roles and permission checks.
 
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+};
 
 use raft_kv_formats::keyspace::DEFAULT_KEYSPACE;
 
@@ -38,8 +42,12 @@ impl fmt::Display for Role {
 #[derive(Clone, Debug, Default)]
 pub struct Roles {
     keyspaces: BTreeMap<String, InKeyspace>,
+    /// The deleted keyspaces in which the user had roles.
+    deleted: BTreeSet<String>,
     home: Option<Arc<str>>,
     monitor: bool,
+    /// A role in one keyspace includes `monitor`, but for the configurations of the others.
+    monitors_as_tenant: bool,
     backup: bool,
     admin: bool,
 }
@@ -65,12 +73,25 @@ impl Roles {
         };
         Roles {
             // Backups and activations follow the cluster's shards and operations.
-            monitor: user.monitor || keyspaces.values().any(|one| one.backup || one.admin),
+            monitors_as_tenant: keyspaces.values().any(|one| one.backup || one.admin),
+            monitor: user.monitor,
             keyspaces: keyspaces.into_iter().map(prepare).collect(),
+            deleted: BTreeSet::new(),
             home: user.home.as_deref().map(Arc::from),
             backup: user.backup,
             admin: user.admin,
         }
+    }
+
+    /// Notes the deleted keyspaces in which the user had roles.
+    #[must_use]
+    pub fn with_deleted(self, keyspaces: impl Iterator<Item = String>) -> Self {
+        Roles { deleted: keyspaces.collect(), ..self }
+    }
+
+    /// Whether the user had roles in a keyspace that is deleted, and so may learn that it is gone.
+    pub fn have_ended_in(&self, keyspace: &str) -> bool {
+        self.deleted.contains(keyspace)
     }
 
     /// The keyspace of the user's requests that name none.
@@ -97,7 +118,7 @@ impl Roles {
     pub fn allow_everywhere(&self, role: Role) -> bool {
         self.admin
             || match role {
-                Role::Monitor => self.monitor || self.backup,
+                Role::Monitor => self.monitor || self.monitors_as_tenant || self.backup,
                 Role::Backup => self.backup,
                 Role::Read | Role::Write | Role::Admin => false,
             }
@@ -114,6 +135,13 @@ impl Roles {
             Role::Monitor | Role::Admin => false,
         };
         self.allow_everywhere(role) || self.keyspaces.get(keyspace).is_some_and(allow)
+    }
+
+    /// Whether the user may see a keyspace's configuration.
+    pub fn allow_configuration(&self, keyspace: &str) -> bool {
+        self.monitor
+            || self.allow(keyspace, Role::Backup, b"")
+            || self.allow(keyspace, Role::Read, b"")
     }
 
     /// Whether a keyspace has a key that the user may read.

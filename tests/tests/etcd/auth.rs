@@ -225,7 +225,15 @@ async fn users_hold_through_a_restore_a_full_quota_and_a_rollback() {
     assert_eq!(Caller { keyspace: "two", ..anonymous.clone() }.put("k"), OK);
 
     let folder = node.folder().join("backup").display().to_string();
-    run(&node, &format!("--keyspace one backup create {folder}"));
+    let backup = format!("--keyspace one backup create {folder}");
+    for line in [&*format!("{backup}-open"), "--keyspace one plugin rows etcd"] {
+        let refused = cli::run(&node.endpoint(), line.split(' '));
+        assert!(refused.code == 5 && refused.stderr.contains("etcd's users"), "{refused:?}");
+    }
+    let token = format!("--token {}", run(&node, "user add operator --admin").trim());
+    for line in ["auth on", &backup, "auth off"] {
+        run(&node, &format!("{token} {line}"));
+    }
     run(&node, "keyspace delete one --force");
     run(&node, &format!("restore {folder}"));
     assert_eq!([anonymous.get("k", ""), before.get("k", "")], [NO_USER, INVALID_TOKEN]);

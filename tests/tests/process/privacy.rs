@@ -1,8 +1,8 @@
-//! New data folders and backups are for their owner alone, and older folders keep their modes.
+//! New data folders and backups are for their owner alone, and older folders lose others' access.
 
 use std::{
     fs::{self, Permissions},
-    os::unix::fs::{MetadataExt, PermissionsExt},
+    os::unix::fs::{MetadataExt, PermissionsExt, symlink},
     path::{Path, PathBuf},
     process::Command,
 };
@@ -58,7 +58,6 @@ fn new_folders_backups_and_inventories_are_for_their_owner_under_any_umask() {
     }
     node.stop();
     node.restart();
-    assert!(!node.stderr().contains("other users can read"), "{}", node.stderr());
     node.stop();
     let mut export = Command::new(&program);
     export.args("recover --data-dir data --export inventory".split(' ')).current_dir(&made);
@@ -67,7 +66,7 @@ fn new_folders_backups_and_inventories_are_for_their_owner_under_any_umask() {
 }
 
 #[test]
-fn an_existing_folder_keeps_its_modes_and_its_node_warns_if_all_can_read_it() {
+fn an_existing_folder_loses_the_access_of_others_and_keeps_that_of_its_group() {
     let root = tempfile::tempdir().unwrap();
     let data = root.path().join("data");
     fs::create_dir(&data).unwrap();
@@ -77,14 +76,23 @@ fn an_existing_folder_keeps_its_modes_and_its_node_warns_if_all_can_read_it() {
     assert_eq!(cli::run(&node.endpoint(), ["put", "key", "value"]).code, 0);
     node.stop();
     assert_eq!(open_to_others(&data), [data.as_path()], "an empty folder gets private files");
+    assert_eq!(mode_of(&data), 0o750);
 
-    // The node writes `origin` again at each start.
-    for (modes, new_file, warns) in [("go+rX", 0o666, true), ("o=", 0o660, false)] {
-        assert!(Command::new("chmod").args(["-R", modes]).arg(&data).status().unwrap().success());
-        let before = mode_of(&data);
-        node.restart();
-        assert_eq!(node.stderr().contains("other users can read the data folder"), warns);
-        node.stop();
-        assert_eq!((mode_of(&data), mode_of(&data.join("origin"))), (before, new_file));
-    }
+    let elsewhere = root.path().join("log");
+    fs::rename(data.join("raft"), &elsewhere).unwrap();
+    symlink(&elsewhere, data.join("raft")).unwrap();
+    assert!(
+        Command::new("chmod")
+            .args(["-R", "go+rX"])
+            .args([&data, &elsewhere])
+            .status()
+            .unwrap()
+            .success()
+    );
+    node.restart();
+    node.stop();
+    let mut shared = open_to_others(&data);
+    assert!(shared.contains(&data.join("raft")) && shared.contains(&data.join("origin")));
+    shared.retain(|path| mode_of(path) & 0o007 != 0);
+    assert_eq!(shared, Vec::<PathBuf>::new());
 }

@@ -79,12 +79,24 @@ pub struct Rotate {
     /// Keep the old tokens valid for this long, such as 1h.
     #[arg(long, value_name = "DURATION", value_parser = super::ttl, conflicts_with = "keep_old")]
     pub overlap: Option<Duration>,
-    /// Let the new token expire after this long (default: never).
-    #[arg(long, value_name = "DURATION", value_parser = super::ttl)]
-    pub expires: Option<Duration>,
+    /// Let the new token expire after this long, or `never` (default: the lifetime of the last one).
+    #[arg(long, value_name = "DURATION", value_parser = lifetime)]
+    pub expires: Option<TokenLifetime>,
     /// Make no new token, and revoke all but the newest.
     #[arg(long, conflicts_with_all = ["keep_old", "overlap", "expires"])]
     pub finish: bool,
+}
+
+/// None for a token that never expires.
+#[derive(Clone, Copy, Debug)]
+pub struct TokenLifetime(pub Option<Duration>);
+
+fn lifetime(text: &str) -> Result<TokenLifetime, &'static str> {
+    match super::ttl(text) {
+        _ if text == "never" => Ok(TokenLifetime(None)),
+        Ok(time) => Ok(TokenLifetime(Some(time))),
+        Err(_) => Err("expected a duration, such as 90d, or never"),
+    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -113,7 +125,7 @@ pub enum AuthCommand {
     Off,
     /// Let a node refuse the cluster's users once its copy of them may be this old.
     MaxAge {
-        /// At least 1s, or `off`.
+        /// At least 1s, or `off`. A cluster begins with 15m.
         #[arg(value_name = "DURATION", value_parser = max_age)]
         age: MaxAge,
     },

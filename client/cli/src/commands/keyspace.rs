@@ -3,11 +3,10 @@
 use raft_kv_client::{ClusterKeyspace, CreatedKeyspace, Grants, NewKeyspace, Quota};
 
 use super::{
-    cluster::print_end, config::config_bytes, plugin::warn_of_little_fuel,
-    user::warn_of_unconfirmed,
+    cluster::print_end, config::config_bytes, plugin::warn_of_little_fuel, user::unconfirmed,
 };
 use crate::{
-    Printer, Remote, Result,
+    Failure, Printer, Remote, Result,
     args::{CreateKeyspace, KeyspaceCommand, Quotas},
     json, text,
 };
@@ -50,14 +49,10 @@ pub async fn keyspace(remote: &Remote, printer: &mut Printer, command: KeyspaceC
             print_grants(printer, &grant.name, &grants)
         }
         KeyspaceCommand::Revoke(grant) => {
-            let admin = remote.admin().await?;
-            let before = admin.grants(&grant.name).await?;
-            let grants = admin.revoke(&grant.name, grant.grantee()).await?;
-            if (&grants.keyspaces, &grants.endpoints) == (&before.keyspaces, &before.endpoints) {
-                printer.warn(&format!("{} had no such grant, so nothing changed", grant.name));
-            }
-            warn_of_unconfirmed(printer, &grants.confirmation.clone().unwrap_or_default());
-            print_grants(printer, &grant.name, &grants)
+            let grants = remote.admin().await?.revoke(&grant.name, grant.grantee()).await?;
+            print_grants(printer, &grant.name, &grants)?;
+            let late = grants.confirmation.as_ref().and_then(unconfirmed);
+            late.map_or(Ok(()), |problem| Err(Failure::Unconfirmed(problem)))
         }
         KeyspaceCommand::Grants { name } => {
             let grants = remote.admin().await?.grants(&name).await?;

@@ -6,7 +6,7 @@ mod replicated;
 mod rights;
 mod shown;
 
-pub(super) use self::auth::{auth, warn_of_unconfirmed, whoami};
+pub(super) use self::auth::{auth, unconfirmed, whoami};
 use self::replicated::replicated_user;
 pub(super) use self::replicated::restored_users;
 use super::note;

@@ -150,6 +150,9 @@ impl BackupFront {
             skipped_slots, bytes_per_second, bookmark, with_outcomes, ..
         } = request;
         let (shard, keyspace) = (reader.shard().name.clone(), reader.shard().keyspace);
+        if content == v1::ShardContent::Rows {
+            self.check_stranger(keyspace).await?;
+        }
         let is_wanted = move |slot| {
             let slot = keyspace.relative(slot);
             let bits = skipped_slots.get(slot as usize / 8).copied().unwrap_or(0);
@@ -193,6 +196,18 @@ impl BackupFront {
             lease,
             _place: place,
         })
+    }
+
+    /// Rows bypass a keyspace's own users, so they are only for a user of the node.
+    async fn check_stranger(&self, keyspace: Keyspace) -> Result<(), ServiceError> {
+        let entrance = self.meta.enforcement.entrance();
+        if caller::user().is_some() || !entrance.has_own_users(keyspace.id).await? {
+            return Ok(());
+        }
+        let message = "etcd's users guard this keyspace, so its rows and backups need a user of the \
+                       node, and this node checks none: add one with the role backup and run \
+                       `raft-kv-client auth on`, or use `etcdctl snapshot save`";
+        Err(ServiceError::Unauthenticated { message: message.to_owned() })
     }
 
     /// Names the shard's leader, or says why there is none.

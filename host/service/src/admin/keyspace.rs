@@ -3,6 +3,7 @@
 mod grants;
 mod leader_zone;
 mod leftovers;
+mod reuse;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,8 +31,8 @@ use super::{
     status::Slots,
 };
 use crate::{
-    PluginKeeper, ServiceError, ZoneKeeper, agent::Orders, meta_client::AdminCall, part::part,
-    plugins::Shipped,
+    PluginKeeper, ServiceError, ZoneKeeper, agent::Orders, caller, meta_client::AdminCall,
+    part::part, plugins::Shipped,
 };
 
 const DEFAULT_PLUGIN_NAME: &str = "kv";
@@ -83,6 +84,7 @@ impl KeyspaceFront {
         if self.routing.keyspace_named(&creation.name).is_none() {
             self.placement.wait_for_nodes().await;
         }
+        self.check_reuse(creation).await?;
         let asked = creation.clone();
         let shipped = match self.complete(creation).await {
             Ok(shipped) => shipped,
@@ -258,6 +260,9 @@ impl KeyspaceFront {
         if let Some(shard) = shards.first().filter(|_| !running.contains(&entry.plugin)) {
             (entry.plugin, entry.allowance) = (shard.plugin, shard.allowance);
             entry.config = shard.config.clone();
+        }
+        if caller::user().is_some_and(|user| !user.roles().allow_configuration(&entry.name)) {
+            entry.config.clear();
         }
         let replicas = |group: GroupId| reports.get(&group).map(Vec::as_slice).unwrap_or_default();
         let views = Vec::from_iter(shards.iter().map(|shard| {

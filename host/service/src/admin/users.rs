@@ -3,6 +3,7 @@
 //! A change is tried on a current copy of meta, which gives its answer, and is then proposed. Meta checks it
 //! again. The answer waits for the nodes' confirmation.
 
+mod checks;
 mod import;
 mod wire;
 
@@ -11,7 +12,8 @@ use std::sync::Arc;
 use prost::Message;
 use raft_kv_proto::{message, v1};
 use raft_kv_topology::meta::{
-    AddUser, Configure, EditUser, MAX_USERS_BYTES, RevokeToken, Rotate, UserCommand, Users,
+    AddUser, AuthSettings, Configure, EditUser, MAX_USERS_BYTES, RevokeToken, Rotate, UserCommand,
+    Users,
 };
 
 use super::Confirmations;
@@ -65,13 +67,14 @@ impl UserFront {
             _ => wire::hash("token_hash", &token_hash)?,
         };
         let user = EditUser { name: name.clone(), roles: wire::roles(roles, certificates)? };
-        self.change(&name, UserCommand::Add(AddUser { user, hash, valid_for_ms })).await
+        self.change(&name, UserCommand::Add(AddUser { user, hash, valid_for_ms }), Ok).await
     }
 
     /// Adds roles and certificate names to a user, or removes them.
     ///
     /// # Errors
-    /// If the request is invalid, there is no such user, a limit is reached, or the last admin would go.
+    /// If the request is invalid, there is no such user, a limit is reached, the last admin would go,
+    /// or a revocation would leave access in place.
     pub async fn set_roles(
         &self,
         request: v1::ChangeUserRequest,
@@ -84,7 +87,7 @@ impl UserFront {
             return Err(ServiceError::invalid("roles", "at least one", message));
         }
         let command = if is_granted { UserCommand::Grant(edit) } else { UserCommand::Revoke(edit) };
-        self.change(&name, command).await
+        self.change(&name, command, checks::revocation).await
     }
 
     /// Gives a user a new token.
@@ -97,16 +100,22 @@ impl UserFront {
             let message = "the old tokens either stay (`keep_old`) or expire (`overlap_ms`)";
             return Err(ServiceError::invalid("overlap_ms", "0 with keep_old", message));
         }
+        if request.never_expires && valid_for_ms != 0 {
+            let message = "the new token either has a lifetime (`valid_for_ms`) or `never_expires`";
+            return Err(ServiceError::invalid("valid_for_ms", "0 with never_expires", message));
+        }
         let hash = wire::hash("token_hash", &request.token_hash)?;
         let overlap_ms = (!keep_old).then_some(overlap_ms);
         let rotate = Rotate { name: name.clone(), hash, valid_for_ms, overlap_ms };
-        self.change(&name, UserCommand::Rotate(rotate)).await
+        let complete: fn(Trial) -> Result<Trial> =
+            if request.never_expires { Ok } else { checks::with_lifetime };
+        self.change(&name, UserCommand::Rotate(rotate), complete).await
     }
 
     /// Removes one token of a user, or all but the newest.
     ///
     /// # Errors
-    /// If the user never had such a token, or the last admin would go.
+    /// If the user has no such token, or the last admin would go.
     pub async fn revoke_token(&self, request: v1::RevokeTokenRequest) -> Result<v1::UserChange> {
         let v1::RevokeTokenRequest { name, id, all_but_newest, .. } = request;
         if (id == 0) != all_but_newest {
@@ -114,7 +123,7 @@ impl UserFront {
             return Err(ServiceError::invalid("id", "from 1", message));
         }
         let revoke = RevokeToken { name: name.clone(), id: (id != 0).then_some(id) };
-        self.change(&name, UserCommand::RevokeToken(revoke)).await
+        self.change(&name, UserCommand::RevokeToken(revoke), checks::revocation).await
     }
 
     /// Removes a user.
@@ -122,7 +131,7 @@ impl UserFront {
     /// # Errors
     /// If the cluster never had it, or it is the last admin.
     pub async fn remove(&self, name: &str) -> Result<v1::UserChange> {
-        self.change(name, UserCommand::Remove(name.to_owned())).await
+        self.change(name, UserCommand::Remove(name.to_owned()), Ok).await
     }
 
     /// Changes the settings that are given.
@@ -138,6 +147,14 @@ impl UserFront {
         }
         let call = AdminCall::new(&self.meta_client, "auth", &[&request.encode_to_vec()]);
         let checked = async {
+            if required == Some(false) && self.meta.enforcement.entrance().relies_on_requirement() {
+                let message = "authentication stays on, because this node listens beyond loopback and \
+                               would serve anyone: first restart the nodes with --insecure, \
+                               --tls-client-ca or --auth-file";
+                return Err(ServiceError::Conflict { message: message.to_owned() });
+            }
+            let max_age_ms =
+                max_age_ms.map(|age| if age == 0 { AuthSettings::NO_MAX_AGE } else { age });
             let trial = self.try_out(UserCommand::Configure(Configure { required, max_age_ms }));
             let Trial { command, before, after, .. } = trial.await?;
             if after.settings().required && !before.settings().required && !force {
@@ -196,11 +213,17 @@ impl UserFront {
         Ok(Trial { after: before.after(&command, now_ms)?, command, before, now_ms })
     }
 
-    async fn change(&self, name: &str, command: UserCommand) -> Result<v1::UserChange> {
+    /// `complete` has the last word on the command. It comes after the fingerprint, so a retry has the same one.
+    async fn change(
+        &self,
+        name: &str,
+        command: UserCommand,
+        complete: fn(Trial) -> Result<Trial>,
+    ) -> Result<v1::UserChange> {
         wire::check_name(name)?;
         let call = AdminCall::new(&self.meta_client, "user", &[&command.to_bytes()]);
         let is_revocation = !matches!(command, UserCommand::Add(_) | UserCommand::Grant(_));
-        let tried = self.try_out(command).await;
+        let tried = self.try_out(command).await.and_then(complete);
         let checked = tried.map(|trial| (trial.command.to_bytes(), trial.before != trial.after));
         let (version, changed) = call.commit_encoded(checked, is_revocation).await?;
         let confirmation = Some(self.confirmations.confirm_access(version).await);

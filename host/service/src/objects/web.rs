@@ -37,13 +37,22 @@ pub struct EndUser {
 }
 
 impl EndUser {
-    /// `claims` are those that methods see, and `expiry` counts from 1970.
-    pub fn new(issuer: &str, id: &str, claims: Map<String, Value>, expiry: Duration) -> Self {
+    /// Methods see `id`, the issuer and `claims`. `expiry` counts from 1970.
+    pub fn new(
+        (issuer, subject): (&str, &str),
+        id: &str,
+        claims: Map<String, Value>,
+        expiry: Duration,
+    ) -> Self {
         let head = json!({"user": {"id": id, "issuer": issuer, "claims": claims}}).to_string();
-        EndUser { head, identity: Sha256::digest(json!([issuer, id]).to_string()).into(), expiry }
+        EndUser {
+            head,
+            identity: Sha256::digest(json!([issuer, subject]).to_string()).into(),
+            expiry,
+        }
     }
 
-    /// A hash of the issuer and the id.
+    /// A hash of the issuer and the subject.
     pub fn identity(&self) -> [u8; 32] {
         self.identity
     }

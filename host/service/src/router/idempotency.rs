@@ -1,16 +1,32 @@
 //! Deduplicates writes over HTTP, where the node decides how long a write is remembered.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, time::Duration};
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use super::RequestRouter;
-use crate::{KeyspaceId, Once, ServiceError};
+use crate::{Caller, KeyspaceId, MetaWatch, Once, ServiceError};
 
 /// How long a token is remembered, in milliseconds. A write may stay open for an hour at most, by
 /// the clock of whichever node checks it.
 const REMEMBERED_MS: u64 = 30 * 60_000;
+
+impl MetaWatch {
+    /// The session in which a user's write has its outcome if it was first sent before users were checked.
+    ///
+    /// Only an idempotency key is looked up there: a session that the caller chose could be another user's.
+    pub(crate) fn session_without_user(
+        &self,
+        once: Option<Once>,
+        caller: Option<Caller>,
+    ) -> Option<u64> {
+        let once = once.filter(|once| once.is_of_key && caller.is_some_and(|one| !one.is_web()))?;
+        // Other nodes may have stayed open for a while longer.
+        let remembered = Duration::from_millis(2 * REMEMBERED_MS);
+        (!self.enforcement.has_checked_for(remembered)).then_some(once.session)
+    }
+}
 
 impl RequestRouter {
     /// The session of one write, which `token` identifies among the writes of `key`. Every node
@@ -30,6 +46,7 @@ impl RequestRouter {
             sequence: hash as u64,
             not_after_ms: self.remembered_until(keyspace, key)?,
             acked_below: 0,
+            is_of_key: true,
         })
     }
 

@@ -64,6 +64,17 @@ impl RequestRouter {
         first.pop().flatten().unwrap_or(Err(refusal))
     }
 
+    /// The answer that a write has in another session than its own.
+    pub(super) async fn answer_in(
+        &self,
+        session: u64,
+        write: &Command,
+        options: CallOptions,
+    ) -> Option<Reply> {
+        let write = Command { session, ..write.clone() };
+        self.reads.recall(&[write], Reach::Logged, options).await.pop().flatten()
+    }
+
     /// Replaces the lasting refusals among the replies to `commands` by first answers, where there are any.
     pub(super) async fn restore_first_answers(
         &self,

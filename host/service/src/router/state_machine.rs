@@ -107,6 +107,7 @@ impl RequestRouter {
         terms: RequestTerms,
         options: CallOptions,
     ) -> Reply {
+        let earlier = self.meta.session_without_user(terms.once, options.caller);
         let routed =
             route_request(&self.routing.table(), (key, &payload), terms, &options, Instant::now)
                 .map(|(terms, slot, route)| (terms, slot, Arc::clone(route)));
@@ -125,6 +126,12 @@ impl RequestRouter {
         let counting = Counting::start(&self.admission, &route, &runs);
         let kept = route.keeps_key(operation).then(|| Bytes::copy_from_slice(key));
         let mut commands = [Command { key: kept, ..command(slot, key, payload, terms) }];
+        if let Some(session) = earlier.filter(|_| kind == RequestKind::Apply)
+            && let Some(first) = Box::pin(self.answer_in(session, &commands[0], options)).await
+        {
+            counting.finish(std::slice::from_ref(&first));
+            return first;
+        }
         let operations = [operation];
         match kind {
             RequestKind::Apply => name_protocol(&mut commands, &operations),

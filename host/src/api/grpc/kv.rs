@@ -205,6 +205,7 @@ fn scan_response(page: Vec<Pair>, scanner: &Scanner) -> v1::ScanResponse {
 /// Converts a write's deduplication id.
 pub(super) fn once(once: Option<v1::Once>) -> Option<Once> {
     once.map(|once| Once {
+        is_of_key: false,
         session: once.session,
         sequence: once.sequence,
         not_after_ms: once.not_after_ms,

@@ -79,7 +79,7 @@ fn parse(text: &str) -> Result<Once, ApiError> {
             shortened(text)
         )));
     };
-    Ok(Once { session, sequence, not_after_ms: 0, acked_below })
+    Ok(Once { session, sequence, not_after_ms: 0, acked_below, is_of_key: false })
 }
 
 impl utoipa::IntoParams for WriteId {

@@ -48,7 +48,7 @@ pub(in crate::api) fn warnings(
     version.into_iter().chain(roles_warning(auth, &message.keyspace)).collect()
 }
 
-/// Roles go by name, so those of an earlier keyspace apply to a new one.
+/// Roles may precede their keyspace, or be left from one that was deleted below level 6.
 fn roles_warning(auth: &Auth, name: &str) -> Option<String> {
     let mut users = auth.users_of_keyspace(name);
     if users.is_empty() {

@@ -43,7 +43,10 @@ pub(in crate::api) async fn rotate(
         0 => "end now".to_owned(),
         overlap_ms => format!("end within {overlap_ms} ms"),
     };
-    let new = token(request.valid_for_ms);
+    let new = match request.never_expires {
+        true => "a token that never expires".to_owned(),
+        false => token(request.valid_for_ms),
+    };
     audit::describe(&format!("rotate user {}: {new}, the old ones {old}", request.name));
     admin.users.rotate(request).await
 }

@@ -80,8 +80,8 @@ fn run() -> ExitCode {
             Err(error) => complain(&format!("cannot print the settings: {error}"), FAILED),
         };
     }
-    if let Some(warning) = privacy::as_in(&settings.node.data_dir) {
-        tracing::warn!("{warning}");
+    if let Err(error) = privacy::close(&settings.node.data_dir) {
+        return complain(&error, FAILED);
     }
     if let Err(error) = raft_kv_common::failpoint::set_up(logging::flush) {
         return complain(&error, USAGE);

@@ -110,7 +110,9 @@ pub fn run() -> ExitCode {
     }
     match &command {
         Command::Recover(Recover { common, confirm: true, .. }) => {
-            privacy::as_in(&common.data_dir);
+            if let Err(error) = privacy::close(&common.data_dir) {
+                return complain(&error, FAILED);
+            }
         }
         // Scratch copies of the data, and inventories.
         _ => privacy::for_owner(),

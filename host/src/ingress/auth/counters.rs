@@ -62,7 +62,9 @@ pub(super) fn register() {
 
 pub(in crate::ingress) fn count_refusal(error: &ServiceError) {
     let reason = match error {
-        ServiceError::PermissionDenied { .. } => PERMISSION_DENIED,
+        ServiceError::PermissionDenied { .. } | ServiceError::NoKeyspace { .. } => {
+            PERMISSION_DENIED
+        }
         ServiceError::ShardUnavailable { .. } => UNAVAILABLE,
         _ => UNAUTHENTICATED,
     };

@@ -56,6 +56,8 @@ pub(super) struct Sources {
     pub(super) is_required: bool,
     /// A setting of the node relies on users, so it checks them even if the cluster ceases to require that.
     pub(super) insists: bool,
+    /// Other machines reach the node, and it asks for no client certificate. It insists too.
+    pub(super) is_exposed: bool,
 }
 
 #[derive(Default)]
@@ -63,6 +65,8 @@ pub(super) struct Rules {
     pub(super) node: Arc<str>,
     pub(super) checks_users: bool,
     pub(super) is_required: bool,
+    /// The node is exposed, and has no file.
+    pub(super) relies_on_requirement: bool,
     pub(super) is_member: bool,
     pub(super) doubt: Option<UserDoubt>,
     may_lack_tokens: bool,
@@ -79,12 +83,13 @@ impl Rules {
         sources: &Sources,
         mut caller_of: impl FnMut(&str) -> Caller,
     ) -> (Self, HashMap<Caller, Roles>) {
-        let Sources { node, file, cluster, is_required, insists } = sources;
+        let Sources { node, file, cluster, is_required, insists, is_exposed } = sources;
         let doubt = cluster.as_ref().and_then(|cluster| cluster.doubt);
         let mut rules = Rules {
             node: Arc::clone(node),
             checks_users: file.is_some() || *is_required || *insists,
             is_required: *is_required,
+            relies_on_requirement: *is_exposed && file.is_none(),
             is_member: cluster.is_some(),
             doubt,
             may_lack_tokens: cluster.as_ref().is_some_and(|cluster| cluster.may_lack_tokens),

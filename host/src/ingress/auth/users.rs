@@ -94,9 +94,14 @@ impl Users {
         sources.insists
     }
 
+    pub(super) fn keep_closed(&self) {
+        self.change(|sources| (sources.insists, sources.is_exposed) = (true, true));
+    }
+
     pub(super) fn of_keyspace(&self, keyspace: &str) -> Vec<String> {
         let state = self.state.lock();
-        let users = state.current.iter().filter(|user| user.is_user_of(keyspace));
+        let has_roles = |user: &&Caller| user.roles().grants().any(|(name, _)| name == keyspace);
+        let users = state.current.iter().filter(has_roles);
         let mut names: Vec<String> = users.map(|user| user.name().to_owned()).collect();
         names.sort();
         names
@@ -160,6 +165,12 @@ impl Users {
             let warning = "the cluster requires authentication, but other nodes are not \
                            authenticated, so any caller can pose as one and get past all roles: set \
                            ca, cert and key under [peers]";
+            warnings.insert(warning.to_owned());
+        }
+        if rules.relies_on_requirement && !rules.is_required {
+            let warning = "the cluster requires no authentication, but this node listens beyond \
+                           loopback, so it serves only users and will not start again: run \
+                           `raft-kv-client auth on`, or set --auth-file, --tls-client-ca or --insecure";
             warnings.insert(warning.to_owned());
         }
         if let Some(doubt) = rules.doubt {

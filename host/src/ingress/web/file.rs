@@ -30,7 +30,8 @@ use crate::ingress::{
 
 const SHAPE: &str = "write each keyspace as a table [keyspaces.NAME]";
 const SITE_KEYS: &str = "origins, issuers, webhooks, rate, streams, body-bytes";
-const ISSUER_KEYS: &str = "issuer, audience, audience-claim, claims, secret, keys, keys-url, ca";
+const ISSUER_KEYS: &str =
+    "issuer, id-prefix, audience, audience-claim, claims, secret, keys, keys-url, ca";
 /// A shorter one can be guessed from a token (RFC 7518, 3.2).
 const LEAST_SECRET_BYTES: usize = 32;
 const BODY_BYTES: RangeInclusive<usize> = 1..=1 << 20;
@@ -130,6 +131,11 @@ impl Reader<'_> {
             }
             issuers.push(issuer);
         }
+        if issuers.iter().all(|issuer| !issuer.id_prefix.is_empty())
+            && let Some(first) = issuers.first_mut().filter(|first| !first.has_own_prefix)
+        {
+            first.id_prefix.clear();
+        }
         if issuers.is_empty() && !origins.is_empty() {
             return Err(at(value, "pages need tokens: add a table [[keyspaces.NAME.issuers]]"));
         }
@@ -191,8 +197,12 @@ impl Reader<'_> {
             Some(_) => each(Some(section.required("audience-claim")?), text)?,
             None => vec!["aud".to_owned()],
         };
+        let name = text(section.required("issuer")?)?;
+        let own_prefix = section.get("id-prefix").map(string).transpose()?;
         Ok(Issuer {
-            name: text(section.required("issuer")?)?,
+            id_prefix: own_prefix.map_or_else(|| format!("{name}#"), str::to_owned),
+            has_own_prefix: own_prefix.is_some(),
+            name,
             audiences: each(Some(section.required("audience")?), text)?,
             audience_claims,
             claims: each(section.get("claims"), text)?,

@@ -35,12 +35,14 @@ fn of_site(path: String, site: &Site) -> Entry {
 }
 
 fn of_issuer(path: &str, issuer: &Issuer) -> Entry {
-    let Issuer { name, audiences, audience_claims, claims, keys } = issuer;
+    let Issuer { name, id_prefix, has_own_prefix: _, audiences, audience_claims, claims, keys } =
+        issuer;
     let entry = Entry::new(format!("{path}.issuers.{name:?}"))
         .with("audience", BTreeSet::from_iter(audiences))
         .with("audience-claim", audience_claims)
         .with("claims", BTreeSet::from_iter(claims));
-    keys.add_to(entry)
+    // A single issuer's entry equals that of a node of 0.3.0.
+    keys.add_to(if id_prefix.is_empty() { entry } else { entry.with("id-prefix", id_prefix) })
 }
 
 fn of_webhook(path: &str, webhook: &Webhook) -> Entry {

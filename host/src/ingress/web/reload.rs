@@ -97,6 +97,7 @@ struct Reload {
 impl Reload {
     fn install(&mut self, web: &Web) -> Result<(), String> {
         let (sites, earlier) = (self.file.read()?, web.sites.load_full());
+        sites.as_ref().map_or(Ok(()), |sites| check_ids_stay(&earlier, sites))?;
         let entries = sites.as_ref().map(inventory::entries).map(Arc::new);
         let was_absent = std::mem::replace(&mut self.is_absent, sites.is_none());
         let sites = sites.inspect(|_| crypto::install()).unwrap_or_default();
@@ -121,6 +122,25 @@ impl Reload {
         }
         Ok(())
     }
+}
+
+/// Refuses an edit that gives an issuer's users other ids only because the order of issuers has changed.
+fn check_ids_stay(earlier: &Sites, sites: &Sites) -> Result<(), String> {
+    for (keyspace, site) in sites {
+        let before = earlier.get(keyspace).map_or(&[][..], |site| &site.issuers);
+        for issuer in site.issuers.iter().filter(|issuer| !issuer.has_own_prefix) {
+            let same = before.iter().find(|one| one.name == issuer.name);
+            if let Some(Issuer { name, id_prefix, .. }) =
+                same.filter(|same| same.id_prefix != issuer.id_prefix)
+            {
+                return Err(format!(
+                    "the web file would change the ids of the end users of issuer {name:?} in keyspace \
+                     {keyspace}: add id-prefix = {id_prefix:?} to that issuer"
+                ));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Keycloak puts the audience `account` into the tokens of all clients of a realm.

@@ -23,6 +23,10 @@ const EXPIRED: &str = "has expired: get a new one";
 /// A source of tokens that a keyspace trusts.
 pub(super) struct Issuer {
     pub(super) name: String,
+    /// An end user's id is this and its subject. An id belongs to the issuer with the longest prefix of it.
+    pub(super) id_prefix: String,
+    /// Whether the file states the prefix. If not, it depends on the issuer's place.
+    pub(super) has_own_prefix: bool,
     pub(super) audiences: Vec<String>,
     /// The first of these claims that a token has names its audience.
     pub(super) audience_claims: Vec<String>,
@@ -60,9 +64,14 @@ pub(super) fn verify(issuers: &[Issuer], token: &[u8]) -> Result<EndUser, Servic
     let issuer = issuer.ok_or_else(|| refusal("has no issuer (iss) that this keyspace trusts"))?;
     let mut claims = issuer.decode(&read.header, token)?;
     issuer.check_audience(&claims)?;
-    let id = claims.get("sub").and_then(Value::as_str).unwrap_or_default().to_owned();
-    if !(1..=MAX_SUBJECT_BYTES).contains(&id.len()) {
+    let subject = claims.get("sub").and_then(Value::as_str).unwrap_or_default().to_owned();
+    if !(1..=MAX_SUBJECT_BYTES).contains(&subject.len()) {
         return Err(refusal("must have a subject (sub) that is a string of 1 to 255 bytes"));
+    }
+    let id = format!("{}{subject}", issuer.id_prefix);
+    let mut longer = issuers.iter().filter(|other| other.id_prefix.len() > issuer.id_prefix.len());
+    if longer.any(|other| id.starts_with(&other.id_prefix)) {
+        return Err(refusal("has a subject (sub) that would give it an id of another issuer"));
     }
     let seconds = claims.get("exp").and_then(Value::as_f64).unwrap_or_default();
     if seconds > MAX_EXPIRY_SECONDS {
@@ -70,7 +79,7 @@ pub(super) fn verify(issuers: &[Issuer], token: &[u8]) -> Result<EndUser, Servic
     }
     let expiry = Duration::try_from_secs_f64(seconds).unwrap_or_default();
     claims.retain(|name, _| issuer.claims.contains(name));
-    let user = EndUser::new(&issuer.name, &id, claims, expiry);
+    let user = EndUser::new((&issuer.name, &subject), &id, claims, expiry);
     // The library's minute of leeway is wanted only for `nbf`.
     if user.expires_in().is_zero() { Err(refusal(EXPIRED)) } else { Ok(user) }
 }

@@ -354,7 +354,7 @@ impl MetaState {
         if !operation.is_running() {
             operation.ended_ms = now_ms;
         }
-        keyspace::note_step(self, &operation)?;
+        keyspace::note_step(self, &operation, now_ms)?;
         if operation.outcome == Outcome::RolledBack {
             self.roll_back(&operation.kind);
         }

@@ -87,6 +87,8 @@ struct StoredState {
     auth_settings: Option<AuthSettings>,
     #[prost(message, optional, tag = "73")]
     access_change: Option<AccessChange>,
+    #[prost(btree_map = "string, uint64", tag = "74")]
+    used_names: BTreeMap<String, u64>,
 }
 
 /// [`NodeEntry`] as it is stored and sent.
@@ -165,6 +167,7 @@ impl MetaState {
             reports: copied(&self.findings().reports),
             leftovers: copied(&self.findings().leftovers),
             users: self.users().stored(),
+            used_names: BTreeMap::clone(&self.users().used_names),
             ..StoredState::header_of(self)
         }
         .encode_to_vec()
@@ -198,6 +201,7 @@ impl MetaState {
         }
         let settings = stored.auth_settings.unwrap_or_default();
         keyspaces.cluster_users = Users::from_stored(stored.users_version, settings, stored.users);
+        keyspaces.cluster_users.used_names = Arc::new(stored.used_names);
         keyspaces.access_change = stored.access_change.unwrap_or_default();
         Ok(MetaState {
             version: stored.version,

@@ -8,6 +8,7 @@
 
 mod change;
 mod import;
+mod names;
 mod user;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -24,7 +25,7 @@ pub use change::{AddUser, Configure, EditUser, RevokeToken, Rotate, UserCommand}
 pub use import::{ImportEffect, ImportUsers};
 pub use user::{ClusterUser, KeyspaceRoles, UserToken};
 
-/// The most users, and the most tombstones.
+/// The most users, the most tombstones, and the most names of deleted keyspaces that are remembered.
 pub const MAX_USERS: usize = 10_000;
 /// All users, encoded. Every node has a copy, and an export has to fit gRPC's usual 4 MiB.
 pub const MAX_USERS_BYTES: usize = 2 << 20;
@@ -38,9 +39,25 @@ pub struct AuthSettings {
     /// Whether nodes without a users file check users too.
     #[prost(bool, tag = "1")]
     pub required: bool,
-    /// A node refuses the cluster's users once its copy may be this old; 0 for no limit.
+    /// A node refuses the cluster's users once its copy may be this old; 0 for the default.
     #[prost(uint64, tag = "2")]
     pub max_age_ms: u64,
+}
+
+impl AuthSettings {
+    /// The `max_age_ms` that lifts the limit. A node of 0.3.0 takes it for a limit that is never reached.
+    pub const NO_MAX_AGE: u64 = 1 << 48;
+    /// It outlasts a restart of meta's nodes, during which shards are meant to go on serving.
+    const DEFAULT_MAX_AGE_MS: u64 = 15 * 60_000;
+
+    /// The limit on the age of a copy, if there is one.
+    pub fn age_limit_ms(self) -> Option<u64> {
+        match self.max_age_ms {
+            0 => Some(Self::DEFAULT_MAX_AGE_MS),
+            Self::NO_MAX_AGE => None,
+            given => Some(given),
+        }
+    }
 }
 
 /// When users or their settings were last changed, or a grant was last revoked.
@@ -77,6 +94,8 @@ pub struct Users {
     pub(super) version: u64,
     pub(super) settings: AuthSettings,
     rows: Arc<BTreeMap<String, Arc<UserRow>>>,
+    /// The ids of deleted keyspaces, by their names, until those are used again. They do not count towards `version`.
+    pub(super) used_names: Arc<BTreeMap<String, u64>>,
 }
 
 impl Users {
@@ -100,6 +119,16 @@ impl Users {
         self.rows.iter().filter_map(|(name, row)| Some((name.as_str(), row.user.as_ref()?)))
     }
 
+    /// The lifetime of a user's newest token: 0 for no limit, or if the user never had a token. None if all
+    /// its tokens were revoked.
+    pub fn token_lifetime_ms(&self, name: &str) -> Option<u64> {
+        match self.get(name)?.tokens.last() {
+            Some(token) if token.expires_ms == 0 => Some(0),
+            Some(token) => token.expires_ms.checked_sub(token.created_ms).filter(|ms| *ms > 0),
+            None => (self.rows[name].last_token == 0).then_some(0),
+        }
+    }
+
     /// The names that have a tombstone, in order.
     pub fn removed(&self) -> impl Iterator<Item = &str> {
         self.rows.iter().filter(|(_, row)| row.user.is_none()).map(|(name, _)| name.as_str())
@@ -120,7 +149,7 @@ impl Users {
         rows: BTreeMap<String, UserRow>,
     ) -> Self {
         let rows = rows.into_iter().map(|(name, row)| (name, Arc::new(row))).collect();
-        Users { version, settings, rows: Arc::new(rows) }
+        Users { version, settings, rows: Arc::new(rows), used_names: Arc::default() }
     }
 
     /// Calls `changed` with each row that differs from `before`, and with none for a dropped one.
@@ -138,10 +167,17 @@ impl Users {
         for (name, row) in put.rows.iter() {
             Arc::make_mut(&mut self.rows).insert(name.clone(), Arc::clone(row));
         }
+        for (name, used) in put.used_names.iter() {
+            Arc::make_mut(&mut self.used_names).insert(name.clone(), *used);
+        }
     }
 
     pub(super) fn drop_row(&mut self, name: &str) {
         Arc::make_mut(&mut self.rows).remove(name);
+    }
+
+    pub(super) fn drop_used_name(&mut self, name: &str) {
+        Arc::make_mut(&mut self.used_names).remove(name);
     }
 
     /// A user's row. Inserts an empty one for a new name.
@@ -193,6 +229,11 @@ impl Users {
         Ok(())
     }
 
+    fn is_too_large(&self) -> bool {
+        let bytes = self.iter().map(|(name, user)| name.len() + user.counted_bytes());
+        bytes.sum::<usize>() > MAX_USERS_BYTES
+    }
+
     fn check_limits(&self) -> Result<(), MetaError> {
         if let Some((name, _)) = self.iter().find(|(_, user)| user.tokens.len() > MAX_USER_TOKENS) {
             return conflict(format!(
@@ -206,8 +247,7 @@ impl Users {
                  one first"
             ));
         }
-        let bytes = self.iter().map(|(name, user)| name.len() + user.counted_bytes());
-        if bytes.sum::<usize>() > MAX_USERS_BYTES {
+        if self.is_too_large() {
             return conflict(format!(
                 "the users would take more than {} MiB, which is the limit: remove users, tokens \
                  or roles first",

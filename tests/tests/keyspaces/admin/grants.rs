@@ -33,7 +33,7 @@ fn grants_end_with_either_keyspace_and_are_in_no_backup() {
         ("keyspace grant shop --endpoint pay", 0, "shop may call endpoint pay"),
         ("keyspace grant shop --endpoint pay", 0, "shop may call endpoint pay"),
         ("keyspace revoke shop --endpoint pay", 0, "no grants"),
-        ("keyspace revoke shop --endpoint pay", 0, "had no such grant"),
+        ("keyspace revoke shop --endpoint pay", 1, "no grant of keyspace shop for pay"),
         ("keyspace grant shop --to default", 0, "shop may send to keyspace default"),
         ("keyspace grant default --to shop", 0, ""),
         ("keyspace quota default --max-rate 0", 0, ""),
@@ -66,7 +66,9 @@ fn a_message_waits_for_a_grant_that_outlives_restarts_and_reaches_new_nodes() {
     }
     let inbox = || send(node, "POST /ks/stock/query/inbox", &[], b"?").text();
     for arrived in 0..2 {
-        ok(node, "DELETE /admin/keyspace/shop/grants/keyspace/stock", "");
+        if arrived > 0 {
+            ok(node, "DELETE /admin/keyspace/shop/grants/keyspace/stock", "");
+        }
         assert_eq!(send(node, "POST /ks/shop/apply/cart", &[], b"stock").status, 200);
         wait_for("the reason", WITHIN, || {
             ok(node, "GET /ks/shop/outbox", "").to_string().find("grant")

@@ -153,7 +153,7 @@ fn each_providers_token_passes_and_no_forged_one_or_another_applications() {
     let blocks = settings("Sign-in");
     assert_eq!(blocks.len(), 6, "each provider in the manual has a row");
     let issuers = (blocks.concat().replace("REGION", "eu-west-1").replace("USER_POOL_ID", POOL))
-        .replace("keys-url = \"https://", &format!("keys-url = \"{}/", mock.url()));
+        .replace("keys-url = \"https://", &format!("id-prefix = ''\nkeys-url = \"{}/", mock.url()));
     let (node, _file) = start(&for_pages(&issuers));
 
     for (name, claims, others) in table() {

@@ -47,7 +47,8 @@ fn a_node_does_not_start_with_a_certificate_that_others_would_refuse() {
 }
 
 #[tokio::test]
-async fn beyond_loopback_a_node_needs_tls_for_both_clients_and_peers() {
+async fn beyond_loopback_a_node_needs_tls_for_both_clients_and_peers_and_has_to_authenticate_clients()
+ {
     let pki = Pki::new();
     let mut node = NodeOptions::new().create();
     let local = node.address();
@@ -64,9 +65,29 @@ async fn beyond_loopback_a_node_needs_tls_for_both_clients_and_peers() {
     node.add_env("RAFT_KV_TLS_MODE", "prefer");
     assert_does_not_start(&mut node, "set --tls-mode require");
     node.remove_env("RAFT_KV_TLS_MODE");
+    node.remove_env("RAFT_KV_TLS_CLIENT_CA");
+    assert_does_not_start(&mut node, "would authenticate no client");
+    pki.secure(&mut node, "node1");
+    let everywhere = node.address();
     node.launch();
     node.set_address(local);
     pki.wait_until_ready(&node).await;
+
+    let ((certificate, key), ca) = (pki.pair("alice"), pki.file("ca.crt"));
+    let run = |line: &str| {
+        let line = format!("--cacert {ca} --cert {certificate} --key {key} {line}");
+        raft_kv_tests::cli::run(&format!("https://{local}"), line.split(' '))
+    };
+    let root = run("user add root --admin").text();
+    assert_eq!(run("auth on").code, 0);
+    node.stop();
+    node.remove_env("RAFT_KV_TLS_CLIENT_CA");
+    node.set_address(everywhere);
+    node.launch();
+    node.set_address(local);
+    pki.wait_until_ready(&node).await;
+    let refused = run(&format!("--token {} auth off", root.trim()));
+    assert!(refused.code == 3 && refused.stderr.contains("stays on"), "{refused:?}");
 }
 
 /// The value of the series that begins like this.

@@ -44,7 +44,7 @@ fn a_backup_needs_only_its_own_role_and_refusals_name_the_role_of_the_command() 
     assert_eq!(run(&empty, &reader, "get key").text(), "value\n");
 
     assert_eq!(users.change(&node, "grant job --monitor"), "job: 1 token, monitor, backup");
-    assert!(users.run("revoke job --monitor").stderr.contains("includes monitor"));
+    assert!(users.run("revoke job --monitor").stderr.contains("could still act as monitor"));
     assert_eq!(users.change(&node, "revoke job --backup"), "job: 1 token, monitor");
     assert_eq!(run(&node, &job, "backup compare ~/next").code, 5);
 }

@@ -1,5 +1,8 @@
 //! The command line on the cluster's replicated users, and those users in backups.
 
+mod names;
+mod switch;
+
 use std::{fs, path::Path, process::Command, thread};
 
 use raft_kv_proto::{
@@ -13,7 +16,7 @@ use raft_kv_tests::{
 };
 use serde_json::{Value, json};
 
-use super::{PATIENCE, Users, reloaded};
+use super::{PATIENCE, Users, reloaded, send};
 
 /// The command line with one token, at one node.
 struct Caller {
@@ -106,7 +109,10 @@ fn roles_are_granted_and_revoked_and_a_mistake_does_not_pass_for_a_revocation() 
     shop.says("user list", 5, "admin");
 
     root.says("user revoke shop --write orders/1", 2, "wider role");
-    root.says("user revoke shop --write order/", 0, r#"does not have write "order/""#);
+    root.says("user revoke shop --write order/", 2, r#"does not have write "order/""#);
+    root.says("user revoke shop --read sold/", 2, r#"does not have read "sold/""#);
+    let mistyped = r#"{"roles": {"keyspaces": {"default": {"write": ["orders/", "order/"]}}}}"#;
+    assert_eq!(send(&node, &root.token, "POST /admin/user/shop/revoke", mistyped).status, 400);
     root.says("user revoke nobody --admin", 1, "no user nobody");
     root.says("user remove nobody", 1, "nobody");
     root.says("user grant shop", 2, "give --read");
@@ -120,6 +126,7 @@ fn roles_are_granted_and_revoked_and_a_mistake_does_not_pass_for_a_revocation() 
     shop.says("put orders/1 tea", 5, "lacks the role write");
     assert_eq!(root.json("user add billing --certificate billing")["token"], Value::Null);
 
+    assert_eq!(root.json("auth status")["max_age_ms"], 900_000);
     assert_eq!(root.ok("auth max-age 5m"), "required   yes\nmax age    5m\nconfirmed  node1");
     root.says("auth max-age 5ms", 2, "at least 1s");
     assert_eq!(root.json("auth max-age off")["max_age_ms"], Value::Null);
@@ -138,18 +145,27 @@ fn tokens_expire_and_rotate_with_or_without_an_overlap() {
     let tokens = &root.json("user list")["token_details"];
     let lasts = tokens[0]["expires_unix_ms"].as_u64().unwrap()
         - tokens[1]["created_unix_ms"].as_u64().unwrap();
-    assert_eq!((lasts, &tokens[1]["expires_unix_ms"]), (3_600_000, &Value::Null));
+    assert_eq!(lasts, 3_600_000);
+    for token in [&tokens[1], &tokens[2]] {
+        let [made, ends] = ["created_unix_ms", "expires_unix_ms"].map(|time| token[time].as_u64());
+        assert_eq!(ends, made.map(|made| made + 30 * 86_400_000), "it keeps the lifetime");
+    }
     let known = || [&first, &second, &third].map(Caller::is_known);
     assert_eq!(known(), [true; 3]);
     root.ok("user revoke shop --token-id 2");
     assert_eq!(known(), [true, false, true]);
-    assert_eq!(root.ok("user rotate shop --finish"), "shop: token 3");
+    root.says("user revoke shop --token-id 2", 1, "no token 2 of user shop");
+    assert!(root.ok("user rotate shop --finish").starts_with("shop: token 3 (until"));
     assert_eq!(known(), [false, false, true]);
 
     let brief = root.issue("user rotate shop --overlap 1ms --expires 1ms");
     wait_for("the expiry", PATIENCE, || (!brief.is_known() && !third.is_known()).then_some(()));
     brief.says("whoami", 5, "expired");
     assert!(root.ok("user list").contains("token 4 (expired 2"));
+    root.ok("user revoke shop --token-id 4");
+    root.says("user rotate shop", 2, "--expires");
+    root.ok("user rotate shop --expires never");
+    assert!(root.ok("user list").ends_with("shop: token 5"));
 
     let new_root = root.issue("user rotate root");
     assert!(new_root.is_known() && !root.is_known());
@@ -172,7 +188,7 @@ fn a_revocation_names_the_node_that_it_has_not_reached_until_that_is_back() {
     let again = root.says("user remove shop --output json", 3, r#""code":"unconfirmed""#);
     assert!(again.stderr.contains(r#""retryable":true"#), "{again:?}");
     assert_eq!(again.json()[0]["confirmation"]["unconfirmed"][0]["node_id"], "node3");
-    root.says("keyspace revoke default --endpoint payments", 0, "not confirmed by node3");
+    root.says("keyspace revoke default --endpoint payments", 3, "not confirmed by node3");
     root.says("user add late", 0, "not confirmed by node3");
     let rotated = root.says("user rotate late", 3, "node3");
     assert!(root.with(rotated.text().trim()).is_known());
@@ -360,7 +376,9 @@ fn the_users_of_an_encrypted_backup_are_encrypted() {
 async fn the_grants_after_a_revocation_equal_those_that_are_listed() {
     let node = node();
     let admin = node.client().await.admin();
-    let mut left = admin.revoke("default", raft_kv_client::Grantee::endpoint("pay")).await.unwrap();
+    let pay = || raft_kv_client::Grantee::endpoint("pay");
+    admin.grant("default", pay()).await.unwrap();
+    let mut left = admin.revoke("default", pay()).await.unwrap();
     assert!(left.confirmation.take().is_some());
     assert_eq!(left, admin.grants("default").await.unwrap());
 }

@@ -188,10 +188,21 @@ async fn a_node_without_its_file_serves_no_stranger_after_a_restart_a_wipe_or_a_
     secured.cluster.restart(2);
     let first = async || secured.try_send(2, "", "GET /status").await;
     assert_eq!(eventually("an answer", PATIENCE, first).await.0, 401);
+    // It may have missed a removal.
+    let (status, body) = secured.send(2, &secured.root, "GET /kv/key?stale=true").await;
+    assert!(status == 503 && body.contains("max-age"), "{body}");
+    secured.cluster.launch_all();
+    secured.wait_for_status(2, &secured.root, "GET /admin/auth", 200).await;
+    for place in ALL {
+        secured.wait_for_status(place, &secured.root, "GET /whoami", 200).await;
+    }
+    secured.ok(0, "auth max-age off");
+    ALL.into_iter().for_each(|place| secured.cluster.kill(place));
+    secured.cluster.restart(2);
+    secured.wait_for_status(2, &secured.root, "GET /status", 200).await;
     // It may have missed a new token, so its refusal of an unknown one is not final.
     let (status, body) = secured.send(2, &boss, "GET /status").await;
     assert!(status == 503 && body.contains("does not know this credential"), "{body}");
-    assert_eq!(secured.send(2, &secured.root, "GET /status").await.0, 200);
     secured.cluster.launch_all();
     secured.wait_for_status(2, &boss, "GET /status", 401).await;
     assert_eq!(secured.wait_for_status(2, &secured.root, "GET /kv/key", 200).await, "secret");

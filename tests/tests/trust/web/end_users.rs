@@ -62,6 +62,26 @@ fn a_method_gets_the_identity_of_a_valid_token_and_no_other_token_passes() {
 }
 
 #[test]
+fn end_users_of_two_issuers_never_share_an_id() {
+    const OTHER: &str = "https://other.example";
+    let site = Site::start(WebFile::open_to("default", ""));
+    let first = fs::read_to_string(site.file.path()).unwrap().replace("[keyspaces.default]", "");
+    let (second, stranger) = (first.replace(ISSUER, OTHER), ada_with("iss", json!(OTHER)));
+    let id = |token: &str| mirrored(&site.call(token, SAY, &[], "")).1["user"]["id"].take();
+    fs::write(site.file.path(), format!("{first}{second}")).unwrap();
+    site.wait_for_status(&stranger, 200);
+    let of_stranger = format!("{OTHER}#ada");
+    assert_eq!([id(&token("ada", 600)), id(&stranger)], ["ada", &of_stranger]);
+    assert_refused(&site.call(&token(&of_stranger, 600), SAY, &[], ""), 401, "another issuer");
+
+    fs::write(site.file.path(), &second).unwrap();
+    wait_for("the refusal", PATIENCE, || site.node.stderr().find("would change the ids"));
+    fs::write(site.file.path(), format!("{second}id-prefix = '{OTHER}#'")).unwrap();
+    site.wait_for_status(&token("ada", 600), 401);
+    assert_eq!(id(&stranger), of_stranger);
+}
+
+#[test]
 fn an_end_user_reaches_only_marked_methods_with_and_without_users() {
     let users = Users::new();
     let boss = users.edit("add boss --admin");

@@ -97,13 +97,13 @@ pub fn print_confirmed(
     }
 }
 
-pub fn warn_of_unconfirmed(printer: &Printer, nodes: &Confirmation) {
+pub(super) fn warn_of_unconfirmed(printer: &Printer, nodes: &Confirmation) {
     if let Some(problem) = unconfirmed(nodes) {
         printer.warn(&problem);
     }
 }
 
-fn unconfirmed(nodes: &Confirmation) -> Option<String> {
+pub fn unconfirmed(nodes: &Confirmation) -> Option<String> {
     let each = nodes.unconfirmed.iter().map(|node| format!("{} ({})", node.node_id, node.reason));
     let each = first_names(&Vec::from_iter(each), NODES_SHOWN);
     (!each.is_empty()).then(|| {

@@ -6,13 +6,13 @@ use raft_kv_users::{Editor, Grants, TokenHash, User, UserFile, generate_token};
 use serde_json::json;
 
 use super::{
-    rights::{check_revoked, grant, not_empty, revoke},
+    rights::{grant, named, not_empty},
     shown::{line, object},
     usage,
 };
 use crate::{
     Failure, Printer, Result,
-    args::{AddUser, Output, Revoke, Rotate, UserCommand},
+    args::{AddUser, Output, Revoke, Rotate, TokenLifetime, UserCommand},
     commands::note,
 };
 
@@ -69,7 +69,9 @@ fn edit(path: &Path, command: UserCommand) -> Result<Option<Edited>> {
     let name = match &command {
         UserCommand::List | UserCommand::Import(_) => return Ok(None),
         UserCommand::Add(AddUser { expires: Some(_), .. })
-        | UserCommand::Rotate(Rotate { expires: Some(_), .. } | Rotate { overlap: Some(_), .. })
+        | UserCommand::Rotate(
+            Rotate { expires: Some(TokenLifetime(Some(_))), .. } | Rotate { overlap: Some(_), .. },
+        )
         | UserCommand::Revoke(Revoke { token_id: Some(_), .. }) => {
             return Err(usage(
                 "--expires, --overlap and --token-id require the cluster's own users: leave out \
@@ -103,9 +105,7 @@ fn edit(path: &Path, command: UserCommand) -> Result<Option<Edited>> {
         }
         UserCommand::Grant(rights) => grant(&mut user, not_empty(rights)?),
         UserCommand::Revoke(Revoke { rights, .. }) => {
-            let rights = not_empty(rights)?;
-            revoke(&mut user, &rights).map_or(Ok(()), |missing| Err(usage(missing)))?;
-            check_revoked(&user, &rights)?;
+            user = user.without(&name, &named(not_empty(rights)?)).map_err(usage)?;
         }
         UserCommand::Rotate(Rotate { finish: true, .. }) => {
             user.tokens = user.tokens.pop().into_iter().collect();

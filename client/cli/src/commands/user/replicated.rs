@@ -1,7 +1,6 @@
 //! `user` on the cluster's replicated users.
 //!
-//! A command that takes access away fails unless every node has confirmed it. It can be repeated, so
-//! taking away something that is already gone is only worth a warning.
+//! A command that takes access away fails unless every node has confirmed it.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -9,17 +8,17 @@ use raft_kv_client::{
     ClusterUser, Error, ImportUsersRequest, ImportUsersResponse, NewToken, OldTokens, UserChange,
     UserToken, Users, scripting::is_outcome_unknown,
 };
-use raft_kv_users::{DEFAULT_KEYSPACE, UserFile};
+use raft_kv_users::UserFile;
 use serde_json::{Value, json};
 
 use super::{
     auth::{Stakes, print_confirmed, warn_of_unconfirmed},
-    rights::{as_in_file, check_revoked, not_empty, of_user, requested, revoke},
+    rights::{not_empty, of_user, requested},
     shown, usage,
 };
 use crate::{
-    Failure, Printer, Remote, Result,
-    args::{AddUser, ImportUsers, Revoke, Rights, Rotate, UserCommand},
+    Printer, Remote, Result,
+    args::{AddUser, ImportUsers, Revoke, Rights, Rotate, TokenLifetime, UserCommand},
     json::cluster::confirmation,
 };
 
@@ -45,7 +44,9 @@ pub async fn replicated_user(
             return changed(printer, &name, change, None, Stakes::Grant);
         }
         UserCommand::Revoke(Revoke { rights, token_id: None }) => {
-            return revoke_rights(printer, &users, not_empty(rights)?).await;
+            let name = rights.name.clone();
+            let change = users.revoke(&name, requested(not_empty(rights)?)).await?;
+            (name, change)
         }
         UserCommand::Revoke(Revoke { rights, token_id: Some(id) }) => {
             let change = users.revoke_token(&rights.name, id).await?;
@@ -110,16 +111,16 @@ async fn rotate_token(
     users: &Users,
     rotate: Rotate,
 ) -> Result {
-    let (name, token) = (rotate.name, new_token(rotate.expires));
+    let token = match rotate.expires {
+        Some(TokenLifetime(None)) => NewToken::generate().never_expiring(),
+        given => new_token(given.and_then(|lifetime| lifetime.0)),
+    };
+    let name = rotate.name;
     let (old, stakes) = match rotate.overlap {
         Some(overlap) => (OldTokens::Overlap(overlap), Stakes::Revocation),
         None if rotate.keep_old => (OldTokens::Keep, Stakes::Grant),
         None => (OldTokens::Revoke, Stakes::Revocation),
     };
-    let expires =
-        |user: &ClusterUser| user.tokens.last().is_some_and(|one| one.expires_unix_ms != 0);
-    let before = users.list().await?.users;
-    let did_expire = before.iter().any(|user| user.name == name && expires(user));
     let mut rotated = users.rotate(&name, &token, old).await;
     if let Err(Error::Unauthenticated { .. }) = rotated {
         // An attempt whose answer was lost may have revoked the caller's own token.
@@ -129,34 +130,9 @@ async fn rotate_token(
         }
     }
     match rotated {
-        Ok(change) => {
-            if did_expire && !change.user.as_ref().is_some_and(expires) {
-                printer.warn("unlike the last one, the new token never expires: see --expires");
-            }
-            changed(printer, &name, change, Some(token), stakes)
-        }
+        Ok(change) => changed(printer, &name, change, Some(token), stakes),
         Err(error) => failed(printer, &name, error, Some(token)),
     }
-}
-
-async fn revoke_rights(printer: &mut Printer, users: &Users, rights: Rights) -> Result {
-    let (name, list) = (rights.name.clone(), users.list().await?);
-    let user = list.users.iter().find(|user| user.name == name);
-    let mut user = as_in_file(user.ok_or_else(|| Failure::NoSuchClusterUser(name.clone()))?);
-    // The cluster keeps one set of prefixes for `default`, with or without --keyspace.
-    if rights.keyspace.as_deref() == Some(DEFAULT_KEYSPACE) {
-        let default = user.keyspaces.entry(DEFAULT_KEYSPACE.into()).or_default();
-        default.read.append(&mut user.read);
-        default.write.append(&mut user.write);
-    }
-    let missing = revoke(&mut user, &rights);
-    check_revoked(&user, &rights)?;
-    if let Some(missing) = missing {
-        // With JSON too: it may be a typing error.
-        printer.progress.warn(&missing);
-    }
-    let change = users.revoke(&name, requested(rights)).await?;
-    changed(printer, &name, change, None, Stakes::Revocation)
 }
 
 /// Prints the new token, or else the user as it is now.

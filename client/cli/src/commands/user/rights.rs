@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, env};
 
 use raft_kv_client::{ClusterUser, KeyspaceRoles, UserRights, UserRoles, variables};
-use raft_kv_users::{DEFAULT_KEYSPACE, Grants, Role, Roles, User};
+use raft_kv_users::{DEFAULT_KEYSPACE, Grants, Role, User};
 
 use super::usage;
 use crate::{Failure, args::Rights};
@@ -80,67 +80,16 @@ pub(super) fn grant(user: &mut User, rights: Rights) {
     user.home = rights.home.or(user.home.take());
 }
 
-/// Takes the rights from a user. Returns a message about the first that it did not have, which may be a
-/// typing error.
-pub(super) fn revoke(user: &mut User, rights: &Rights) -> Option<String> {
-    let mut missing = Vec::new();
-    let Held { read, write, backup, admin } = held(user, rights.keyspace.as_deref());
-    missing.extend(remove("read", read, &rights.read));
-    missing.extend(remove("write", write, &rights.write));
-    missing.extend(clear("backup", backup, rights.backup));
-    missing.extend(clear("admin", admin, rights.admin));
-    missing.extend(remove("certificate", &mut user.certificates, &rights.certificate));
-    missing.extend(clear("monitor", &mut user.monitor, rights.monitor));
-    if let Some(home) = &rights.home
-        && user.home.take().as_ref() != Some(home)
-    {
-        missing.push(format!("the home {home:?}"));
-    }
-    missing.first().map(|what| format!("{} does not have {what}: see `user list`", rights.name))
-}
-
-fn remove(kind: &str, held: &mut BTreeSet<String>, revoked: &[String]) -> Option<String> {
-    let missing = revoked.iter().find(|item| !held.contains(*item));
-    held.retain(|item| !revoked.contains(item));
-    missing.map(|item| format!("{kind} {item:?}"))
-}
-
-fn clear(role: &str, held: &mut bool, is_revoked: bool) -> Option<String> {
-    (is_revoked && !std::mem::take(held)).then(|| role.to_owned())
-}
-
-/// Fails unless the access is really gone after [`revoke`]: a wider role must not pass for a revocation.
-pub(super) fn check_revoked(user: &User, rights: &Rights) -> Result<(), Failure> {
-    let (name, roles) = (&rights.name, Roles::of(user));
-    if rights.monitor && user.backup {
-        return Err(usage(format!("the role backup of {name} includes monitor: revoke it too")));
-    }
-    let still = |what: String| {
-        Err(usage(format!("{name} could still {what} through a wider role: revoke that one too")))
-    };
-    if rights.monitor && user.keyspaces.values().any(|one| one.backup || one.admin) {
-        return still("monitor".to_owned());
-    }
-    let keyspace = rights.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE);
-    for (role, is_revoked) in [(Role::Backup, rights.backup), (Role::Admin, rights.admin)] {
-        if is_revoked && rights.keyspace.is_some() && roles.allow(keyspace, role, b"") {
-            return still(format!("act as {role} of {keyspace}"));
-        }
-    }
-    for (role, prefixes) in [(Role::Read, &rights.read), (Role::Write, &rights.write)] {
-        let is_allowed = |prefix: &&String| roles.allow(keyspace, role, prefix.as_bytes());
-        if let Some(prefix) = prefixes.iter().find(is_allowed) {
-            return still(format!("{role} {prefix:?}"));
-        }
-    }
-    Ok(())
+/// A user with nothing but a command's rights.
+pub(super) fn named(rights: Rights) -> User {
+    let mut user = User::default();
+    grant(&mut user, rights);
+    user
 }
 
 /// A command's rights for the API.
 pub(super) fn requested(rights: Rights) -> UserRights {
-    let mut user = User::default();
-    grant(&mut user, rights);
-    of_user(user)
+    of_user(named(rights))
 }
 
 /// A user's rights for the API, where `default` is a keyspace like any other.

@@ -11,7 +11,7 @@ impl KeyspaceFront {
     /// Adds or removes a grant, and returns those that the keyspace has now. A removal waits for the nodes.
     ///
     /// # Errors
-    /// If a keyspace does not serve, a name is invalid, or a limit is reached.
+    /// If a keyspace does not serve, a name is invalid, a limit is reached, or there is no such grant to remove.
     pub async fn set_grant(
         &self,
         request: &GrantRequest,
@@ -24,7 +24,13 @@ impl KeyspaceFront {
             self.confirm_keyspaces().await?;
             let copy = self.meta.copy().clone();
             let source = copy.keyspace_named(&request.keyspace)?.keyspace.id;
-            Ok(SetGrant::new(source, grantee_of(&copy, request)?, is_granted).to_bytes())
+            let to = grantee_of(&copy, request)?;
+            if !is_granted && !copy.grants().allow(source, &to) {
+                let GrantRequest { keyspace, to, endpoint, .. } = request;
+                let name = format!("of keyspace {keyspace} for {to}{endpoint}");
+                return Err(ServiceError::NotFound { what: "grant".to_owned(), name });
+            }
+            Ok(SetGrant::new(source, to, is_granted).to_bytes())
         };
         let checked = checked.await.map(|command| (command, ()));
         let (version, ()) = call.commit_encoded(checked, !is_granted).await?;

@@ -72,8 +72,7 @@ pub(super) fn token(token: &UserToken, with_hash: bool) -> v1::UserToken {
     })
 }
 
-pub(super) fn settings(
-    AuthSettings { required, max_age_ms, .. }: AuthSettings,
-) -> v1::AuthSettings {
-    message!(v1::AuthSettings { required, max_age_ms })
+pub(super) fn settings(settings: AuthSettings) -> v1::AuthSettings {
+    let max_age_ms = settings.age_limit_ms().unwrap_or(0);
+    message!(v1::AuthSettings { required: settings.required, max_age_ms })
 }

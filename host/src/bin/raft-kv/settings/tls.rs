@@ -27,7 +27,7 @@ pub struct TlsArguments {
     /// The step of a running cluster's change from plain text to TLS [default: require]
     #[arg(long, value_name = "MODE")]
     tls_mode: Option<TlsMode>,
-    /// Allow listening beyond loopback without requiring TLS of clients and of other nodes
+    /// Allow listening beyond loopback without TLS, or without authenticating clients
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = <bool as Setting>::parse)]
     insecure: Option<bool>,
 }

@@ -41,7 +41,7 @@ pub(in crate::meta) fn note_begin(state: &mut MetaState, kind: &OperationKind, n
             state.keyspaces.insert(create.keyspace.id, create.row(state));
         }
         OperationKind::DeleteKeyspace(delete) if delete.force => {
-            set_state(state, delete.keyspace, KeyspaceState::Deleting);
+            note_final(state, delete, now_ms);
             // They may wait for nodes that never return, and the data that they protect are given up.
             for other in state.operations_in(delete.keyspace).cloned().collect::<Vec<_>>() {
                 state.roll_back(&other.kind);
@@ -65,6 +65,7 @@ pub(in crate::meta) fn note_begin(state: &mut MetaState, kind: &OperationKind, n
 pub(in crate::meta) fn note_step(
     state: &mut MetaState,
     after: &Operation,
+    now_ms: u64,
 ) -> Result<(), MetaError> {
     match (&after.kind, after.outcome) {
         (OperationKind::CreateKeyspace(_), Outcome::Done) if after.cancelled => {
@@ -72,6 +73,7 @@ pub(in crate::meta) fn note_step(
         }
         (OperationKind::CreateKeyspace(create), Outcome::Done) => {
             set_state(state, create.keyspace.id, KeyspaceState::Serving);
+            state.settle_roles(&create.terms, now_ms);
         }
         // No client has reached its shards.
         (OperationKind::CreateKeyspace(create), Outcome::RolledBack) => {
@@ -82,7 +84,9 @@ pub(in crate::meta) fn note_step(
             }
             state.keyspaces.remove(&create.keyspace.id);
         }
-        (OperationKind::DeleteKeyspace(delete), _) => return note_deletion(state, delete, after),
+        (OperationKind::DeleteKeyspace(delete), _) => {
+            return note_deletion(state, delete, after, now_ms);
+        }
         (OperationKind::Activate(activate), Outcome::Done) => {
             if let Some(row) = row_after(state, activate) {
                 state.keyspaces.insert(row.keyspace.id, row);
@@ -97,6 +101,7 @@ fn note_deletion(
     state: &mut MetaState,
     delete: &DeleteKeyspace,
     after: &Operation,
+    now_ms: u64,
 ) -> Result<(), MetaError> {
     use DeleteKeyspaceStep::{Close, Retire};
     let id = delete.keyspace;
@@ -108,7 +113,7 @@ fn note_deletion(
         (false, Retire, Outcome::Running)
             if !after.is_undone() && delete.is_all_closed(state, after) =>
         {
-            set_state(state, id, KeyspaceState::Deleting);
+            note_final(state, delete, now_ms);
         }
         (true, Retire, Outcome::Done) if state.shards_of(id).next().is_none() => {
             // Skip past the epoch of any unreported child of a split.
@@ -125,10 +130,14 @@ fn set_state(state: &mut MetaState, id: KeyspaceId, to: KeyspaceState) {
     if let Some(row) = state.keyspaces.get_mut(&id) {
         row.state = to;
     }
-    if to == KeyspaceState::Deleting {
-        let grants = state.grants().clone();
-        state.keep_grants(&grants);
-    }
+}
+
+/// Ends all access to a keyspace whose deletion can no longer be rolled back.
+fn note_final(state: &mut MetaState, delete: &DeleteKeyspace, now_ms: u64) {
+    set_state(state, delete.keyspace, KeyspaceState::Deleting);
+    let grants = state.grants().clone();
+    state.keep_grants(&grants);
+    state.end_roles(&delete.name, delete.keyspace, now_ms);
 }
 
 /// The row after an activation or a rollback that was for all shards, or has left them all alike.

@@ -6,7 +6,7 @@
 //! A row's key is one byte for its kind and then its id; numbers are big endian. The header, which has
 //! the version and the other single values, has the empty key.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use prost::Message;
 use raft_lite::GroupId;
@@ -19,6 +19,7 @@ use crate::{
         operation::OperationId,
         state::MetaState,
         table::{diff, is_same},
+        users::Users,
     },
 };
 
@@ -35,6 +36,7 @@ const KEYSPACE: u8 = b'k';
 const REPORT: u8 = b'f';
 const LEFTOVERS: u8 = b'l';
 const USER: u8 = b'w';
+const USED_NAME: u8 = b'x';
 /// Its id is its encoding.
 const GRANT: u8 = b'a';
 
@@ -60,6 +62,21 @@ impl ChangedRows {
         let mut stored = StoredState::default();
         fill(&mut stored, row);
         self.put.insert(key, stored.encode_to_vec());
+    }
+
+    fn note_users(&mut self, before: &Users, after: &Users) {
+        after.diff(before, |name, row| {
+            self.note((USER, name.as_bytes()), row, |stored, row| {
+                stored.users.insert(name.clone(), row.clone());
+            });
+        });
+        if !Arc::ptr_eq(&before.used_names, &after.used_names) {
+            diff(&before.used_names, &after.used_names, PartialEq::eq, |name, row| {
+                self.note((USED_NAME, name.as_bytes()), row, |stored, row| {
+                    stored.used_names.insert(name.clone(), *row);
+                });
+            });
+        }
     }
 
     fn note_findings(&mut self, before: &Findings, after: &Findings) {
@@ -154,11 +171,7 @@ impl MetaState {
                 stored.grants.push(grant);
             });
         });
-        self.users().diff(before.users(), |name, row| {
-            rows.note((USER, name.as_bytes()), row, |stored, row| {
-                stored.users.insert(name.clone(), row.clone());
-            });
-        });
+        rows.note_users(before.users(), self.users());
         rows.note_findings(before.findings(), self.findings());
         rows
     }
@@ -250,6 +263,7 @@ fn remove_row(state: &mut MetaState, key: &[u8]) -> Option<()> {
         LEFTOVERS => _ = state.findings_mut().leftovers.remove(&number()?),
         GRANT => state.keyspaces.grants.set(StoredGrant::decode(id).ok()?.read(), false),
         USER => state.keyspaces.cluster_users.drop_row(str::from_utf8(id).ok()?),
+        USED_NAME => state.keyspaces.cluster_users.drop_used_name(str::from_utf8(id).ok()?),
         _ => return None,
     }
     Some(())

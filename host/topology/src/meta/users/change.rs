@@ -131,6 +131,10 @@ impl Users {
             }
         }
         next.trim_tombstones();
+        if next.is_too_large() {
+            // No list shows these roles, so an operator could not make room.
+            next.edit_all(|user| user.ended.clear());
+        }
         next.check_credentials()?;
         next.check_limits()?;
         Ok(next)

@@ -31,6 +31,9 @@ pub struct ClusterUser {
     /// By the keyspaces' names, `default` among them.
     #[prost(btree_map = "string, message", tag = "7")]
     pub keyspaces: BTreeMap<String, KeyspaceRoles>,
+    /// Its roles in deleted keyspaces. They allow nothing, and wait for a restore. From level 6 on.
+    #[prost(btree_map = "string, message", tag = "8")]
+    pub ended: BTreeMap<String, KeyspaceRoles>,
 }
 
 /// A user's roles in one keyspace.
@@ -102,7 +105,14 @@ impl ClusterUser {
 
     /// Its roles, prepared for checks.
     pub fn roles(&self) -> Roles {
-        Roles::of(&self.to_file_user())
+        Roles::of(&self.to_file_user()).with_deleted(self.ended.keys().cloned())
+    }
+
+    /// Its rights that can be revoked: also the roles that a restore would bring back.
+    pub fn revocable(&self) -> User {
+        let mut user = self.without_tokens();
+        user.grant(&ClusterUser { keyspaces: self.ended.clone(), ..Self::default() });
+        user.to_file_user()
     }
 
     /// Its token with a hash.
@@ -146,13 +156,15 @@ impl ClusterUser {
             self.home.clear();
         }
         for (keyspace, less) in &less.keyspaces {
-            let Some(roles) = self.keyspaces.get_mut(keyspace) else { continue };
-            remove(&mut roles.read, &less.read);
-            remove(&mut roles.write, &less.write);
-            roles.backup &= !less.backup;
-            roles.admin &= !less.admin;
-            if *roles == KeyspaceRoles::default() {
-                self.keyspaces.remove(keyspace);
+            for held in [&mut self.keyspaces, &mut self.ended] {
+                let Some(roles) = held.get_mut(keyspace) else { continue };
+                remove(&mut roles.read, &less.read);
+                remove(&mut roles.write, &less.write);
+                roles.backup &= !less.backup;
+                roles.admin &= !less.admin;
+                if *roles == KeyspaceRoles::default() {
+                    held.remove(keyspace);
+                }
             }
         }
     }

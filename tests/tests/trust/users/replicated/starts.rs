@@ -80,7 +80,8 @@ fn a_token_expires_without_any_change_also_while_its_node_is_down() {
     clock.set_ahead(4 * HOUR_MS);
     node.launch();
     wait_until_listening(&node);
-    assert_eq!(send(&node, &second, "GET /status", "").status, 401);
+    let status = || Some(send(&node, &second, "GET /status", "").status).filter(|it| *it != 503);
+    assert_eq!(wait_for("a decision", PATIENCE, status), 401);
 }
 
 #[test]

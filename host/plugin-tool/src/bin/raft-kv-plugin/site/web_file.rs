@@ -80,8 +80,9 @@ impl Keyspace {
                 }
             }
         }
-        let own: [(&str, Value); 4] = [
+        let own: [(&str, Value); 5] = [
             ("issuer", ISSUER.into()),
+            ("id-prefix", "".into()),
             ("audience", ISSUER.into()),
             ("secret", server.secret.as_str().into()),
             ("claims", claims.into()),

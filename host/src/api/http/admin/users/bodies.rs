@@ -159,7 +159,7 @@ pub(super) struct RoleChange {
 pub(super) struct NewToken {
     /// `sha256:` and the SHA-256 of a random token's text in hex.
     token_hash: String,
-    /// Its lifetime. By default it never expires.
+    /// Its lifetime; by default that of the user's newest token.
     #[serde(default, deserialize_with = "json::whole")]
     valid_for_ms: Option<u64>,
     /// The other tokens expire after this long at the latest.
@@ -168,6 +168,9 @@ pub(super) struct NewToken {
     /// The other tokens stay as they are.
     #[serde(default)]
     keep_old: bool,
+    /// The token has no limit. It excludes `valid_for_ms`.
+    #[serde(default)]
+    never_expires: bool,
 }
 
 #[derive(Default, Deserialize, ToSchema)]
@@ -175,7 +178,7 @@ pub(super) struct NewToken {
 pub(super) struct ConfigureAuth {
     /// While it is true, the cluster needs an admin with a token that never expires.
     required: Option<bool>,
-    /// 0, or at least 1,000.
+    /// At least 1,000, or 0 for no limit. A cluster begins with 15 minutes.
     #[serde(deserialize_with = "json::whole")]
     max_age_ms: Option<u64>,
     /// Turn `required` on although a node cannot be reached.
@@ -335,6 +338,7 @@ impl NewToken {
             valid_for_ms: self.valid_for_ms.unwrap_or(0),
             overlap_ms: self.overlap_ms.unwrap_or(0),
             keep_old: self.keep_old,
+            never_expires: self.never_expires,
         })
     }
 }
