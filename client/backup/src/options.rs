@@ -26,6 +26,7 @@ pub struct Options {
     pub(crate) patience: Duration,
     pub(crate) max_pause: Duration,
     pub(crate) allows_open: bool,
+    pub(crate) keeps_access: bool,
     pub(crate) recipients: Option<Recipients>,
     pub(crate) identities: Option<Identities>,
     pub(crate) machine_credentials: bool,
@@ -71,6 +72,7 @@ impl Options {
             patience: DEFAULT_PATIENCE,
             max_pause: MAX_PAUSE,
             allows_open: false,
+            keeps_access: false,
             recipients: None,
             identities: None,
             machine_credentials: false,
@@ -103,6 +105,13 @@ impl Options {
     /// serves the data to anyone. By default that is refused.
     pub fn allow_open(mut self, is_allowed: bool) -> Self {
         self.allows_open = is_allowed;
+        self
+    }
+
+    /// Sets whether those who could use a deleted keyspace can use any backup that is restored under its name.
+    /// By default they can use only a backup of that keyspace.
+    pub fn keep_access(mut self, is_kept: bool) -> Self {
+        self.keeps_access = is_kept;
         self
     }
 

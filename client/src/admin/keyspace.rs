@@ -96,6 +96,19 @@ impl NewKeyspace {
         self.0.events = Some(events.name().to_owned());
         self
     }
+
+    /// Sets whether those who could use a deleted keyspace of this name can use this one; not unless set.
+    pub fn keep_access(mut self, keep_access: bool) -> Self {
+        self.0.keep_access = keep_access;
+        self
+    }
+
+    /// For a restore: names a Raft group of the backup, which is of this cluster and of this name. The roles
+    /// of the deleted keyspace are kept if the backup is of that one.
+    pub fn restores(mut self, group: u64) -> Self {
+        self.0.restored_group = group;
+        self
+    }
 }
 
 /// The result of [`Admin::create_keyspace`].

@@ -233,7 +233,7 @@ fn the_texts_of_an_activation_reach_only_readers_of_its_keyspace() {
     };
     assert_shown_to(&["root", "reader"]);
     says(&node, "--token root keyspace delete a --force", 0, "");
-    says(&node, "--token root keyspace create a --plugin shop", 0, "");
+    says(&node, "--token root keyspace create a --plugin shop --keep-access", 0, "");
     assert_shown_to(&["root"]);
 }
 

@@ -33,12 +33,18 @@ impl<'a> Restore<'a> {
             return Ok(Restore { scope, folder, manifest, options });
         }
         let admin = client.admin();
-        check_level(manifest, level_of(&persist(options, || admin.cluster()).await?))?;
+        let cluster = persist(options, || admin.cluster()).await?;
+        check_level(manifest, level_of(&cluster))?;
         upload_modules(&admin, folder, manifest, options).await?;
-        let created = match admin.create_keyspace(new_keyspace(name, manifest)).await {
+        let is_own = cluster.cluster_id == manifest.cluster_id && name == manifest.keyspace.name;
+        let group = manifest.parts.first().filter(|_| is_own).map_or(0, |part| part.group);
+        let create = |new: NewKeyspace| {
+            admin.create_keyspace(new.restores(group).keep_access(options.keeps_access))
+        };
+        let created = match create(new_keyspace(name, manifest)).await {
             // The configuration was forced on the plugin. The restore's activation forces it again.
             Err(raft_kv_client::Error::InvalidArgument { field, .. }) if field == "config" => {
-                admin.create_keyspace(same_shape(name, manifest)).await?
+                create(same_shape(name, manifest)).await?
             }
             created => created?,
         };

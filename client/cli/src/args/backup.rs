@@ -109,6 +109,9 @@ pub struct Restore {
     /// Restore the backup of a cluster with users even if this cluster serves anyone.
     #[arg(long, conflicts_with = "abort")]
     pub allow_open: bool,
+    /// Let those who could use a deleted keyspace of this name use the backup of another keyspace.
+    #[arg(long, conflicts_with = "abort")]
+    pub keep_access: bool,
     #[command(flatten)]
     pub access: Access,
     #[command(flatten)]

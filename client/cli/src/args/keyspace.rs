@@ -106,6 +106,9 @@ pub struct CreateKeyspace {
     /// The initial number of shards.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub shards: u32,
+    /// Let those who could use a deleted keyspace of this name use this one.
+    #[arg(long)]
+    pub keep_access: bool,
     #[command(flatten)]
     pub config: Config,
     /// The fuel limit of each command (default: the cluster's).

@@ -145,7 +145,9 @@ async fn back_up(
 
 pub async fn restore(remote: &Remote, printer: &mut Printer, restore: Restore) -> Result {
     let client = remote.connect().await?;
-    let options = accessing(remote, &restore.access, &restore.rate)?.allow_open(restore.allow_open);
+    let options = accessing(remote, &restore.access, &restore.rate)?
+        .allow_open(restore.allow_open)
+        .keep_access(restore.keep_access);
     let Some(dir) = restore.dir.filter(|_| !restore.abort) else {
         return abort_restore(remote, printer, &client, &options).await;
     };

@@ -102,6 +102,7 @@ async fn create_keyspace(remote: &Remote, printer: &mut Printer, create: CreateK
         .version(create.version.unwrap_or_default())
         .slots(create.slots.unwrap_or_default())
         .shards(create.shards)
+        .keep_access(create.keep_access)
         .config(config_bytes(printer, create.config)?.unwrap_or_default())
         .fuel(fuel)
         .memory_bytes(create.memory_bytes.unwrap_or_default())

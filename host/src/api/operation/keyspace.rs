@@ -26,6 +26,7 @@ pub(in crate::api) fn creation(
         config: message.config,
         quota: Quota { max_rate, max_bytes },
         events: event_mode(message.events.as_deref())?.unwrap_or_default(),
+        continues: if message.keep_access { u64::MAX } else { message.restored_group },
     }))
 }
 

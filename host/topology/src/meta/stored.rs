@@ -22,7 +22,7 @@ use super::{
     receipt::Receipt,
     state::MetaState,
     table::Table,
-    users::{AccessChange, AuthSettings, UserRow, Users},
+    users::{AccessChange, AuthSettings, UsedName, UserRow, Users},
 };
 use crate::{KeyspaceId, ShardDescriptor};
 
@@ -87,8 +87,8 @@ struct StoredState {
     auth_settings: Option<AuthSettings>,
     #[prost(message, optional, tag = "73")]
     access_change: Option<AccessChange>,
-    #[prost(btree_map = "string, uint64", tag = "74")]
-    used_names: BTreeMap<String, u64>,
+    #[prost(btree_map = "string, message", tag = "74")]
+    used_names: BTreeMap<String, UsedName>,
 }
 
 /// [`NodeEntry`] as it is stored and sent.

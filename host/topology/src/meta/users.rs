@@ -23,6 +23,7 @@ use super::{
 
 pub use change::{AddUser, Configure, EditUser, RevokeToken, Rotate, UserCommand};
 pub use import::{ImportEffect, ImportUsers};
+pub(super) use names::UsedName;
 pub use user::{ClusterUser, KeyspaceRoles, UserToken};
 
 /// The most users, the most tombstones, and the most names of deleted keyspaces that are remembered.
@@ -94,8 +95,8 @@ pub struct Users {
     pub(super) version: u64,
     pub(super) settings: AuthSettings,
     rows: Arc<BTreeMap<String, Arc<UserRow>>>,
-    /// The ids of deleted keyspaces, by their names, until those are used again. They do not count towards `version`.
-    pub(super) used_names: Arc<BTreeMap<String, u64>>,
+    /// By the names of keyspaces. They do not count towards `version`.
+    pub(super) used_names: Arc<BTreeMap<String, UsedName>>,
 }
 
 impl Users {

@@ -58,6 +58,7 @@ fn kinds() -> [(&'static str, OperationKind); 4] {
         config: "c".into(),
         quota: QUOTA,
         events: EventMode::Values,
+        continues: 0,
     };
     let create = CreateKeyspace {
         terms,

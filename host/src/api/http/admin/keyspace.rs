@@ -69,6 +69,9 @@ struct CreateKeyspace {
     /// The size above which it refuses writes; 0 for no limit.
     #[serde(default, deserialize_with = "json::whole")]
     max_bytes: Option<u64>,
+    /// Those who could use a deleted keyspace of this name can use this one.
+    #[serde(default)]
+    keep_access: bool,
     /// The part of its events that nodes keep for watches; `values` by default.
     #[schema(pattern = "^(values|keys|off)$")]
     events: Option<String>,
@@ -161,6 +164,7 @@ async fn create_keyspace(
         max_rate: body.max_rate.unwrap_or(0),
         max_bytes: body.max_bytes.unwrap_or(0),
         events: body.events,
+        keep_access: body.keep_access,
     });
     let mut warnings = warnings(&parts.admin, &parts.auth, &message);
     let (status, operation) = awaited(&parts.admin, creation(message)?, terms).await?;

@@ -73,7 +73,7 @@ pub(in crate::meta) fn note_step(
         }
         (OperationKind::CreateKeyspace(create), Outcome::Done) => {
             set_state(state, create.keyspace.id, KeyspaceState::Serving);
-            state.settle_roles(&create.terms, now_ms);
+            state.settle_roles(create, now_ms);
         }
         // No client has reached its shards.
         (OperationKind::CreateKeyspace(create), Outcome::RolledBack) => {

@@ -39,6 +39,9 @@ pub struct CreateKeyspaceRequest {
     pub config: Bytes,
     pub quota: Quota,
     pub events: EventMode,
+    /// A group of the deleted keyspace of this name whose roles it takes over; 0 for none, and the maximum for
+    /// whichever was deleted last. From level 6 on.
+    pub continues: u64,
 }
 
 /// Creates one shard with all slots of a new keyspace, and splits the others off it.
@@ -139,6 +142,7 @@ impl RequestKind for CreateKeyspaceRequest {
             max_rate: self.quota.max_rate,
             max_bytes: self.quota.max_bytes,
             events: self.events as u32,
+            continues: self.continues,
             ..StoredRequest::of(number::CREATE_KEYSPACE)
         }
     }
@@ -156,6 +160,7 @@ impl RequestKind for CreateKeyspaceRequest {
             config: stored.config.unwrap_or_default().into(),
             quota: Quota { max_rate, max_bytes },
             events: EventMode::from_number(stored.events).unwrap_or_default(),
+            continues: stored.continues,
         }
     }
 

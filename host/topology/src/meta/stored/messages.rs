@@ -55,6 +55,9 @@ pub struct StoredRequest {
     pub max_bytes: u64,
     #[prost(uint32, tag = "47")]
     pub events: u32,
+    /// Of level 6.
+    #[prost(uint64, tag = "70")]
+    pub continues: u64,
     /// The replicas that a removal accepts; 0 for the default. Only its command has it, not its operation.
     #[prost(uint32, tag = "80")]
     pub replicas: u32,

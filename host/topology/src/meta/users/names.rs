@@ -1,31 +1,36 @@
 //! Ends users' roles with their keyspace, although roles go by name and a name can be used again.
 //!
-//! A deletion sets the roles aside. The next keyspace of that name gets them back if a restore creates
-//! it, and otherwise they are discarded. Roles that are granted in between are meant for the
+//! A deletion sets the roles aside. The next keyspace of that name gets them back if it continues the deleted
+//! one, as a restore does, and otherwise they are discarded. Roles that are granted in between are meant for the
 //! new keyspace, and stay.
 
 use std::sync::Arc;
 
-use raft_kv_formats::{FeatureLevel, keyspace::RestoreMark};
+use prost::Message;
+use raft_kv_formats::FeatureLevel;
 
 use super::{ClusterUser, MAX_USERS, Users};
 use crate::{
     KeyspaceId,
-    meta::{CreateKeyspaceRequest, MetaState},
+    meta::{CreateKeyspace, MetaState},
 };
 
-impl CreateKeyspaceRequest {
-    fn is_for_restore(&self) -> bool {
-        RestoreMark::closes(self.quota.max_rate)
-    }
+/// The past of a name under which a keyspace was deleted.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(in crate::meta) struct UsedName {
+    /// The id of the keyspace that was deleted last.
+    #[prost(uint64, tag = "1")]
+    deleted: u64,
+    /// Lower groups belonged to a keyspace that the later ones of this name do not continue.
+    #[prost(uint64, tag = "2")]
+    first_group: u64,
 }
 
 impl MetaState {
-    /// Whether a creation would give the name of a deleted keyspace to one that is not restored.
-    pub fn would_reuse_name(&self, creation: &CreateKeyspaceRequest) -> bool {
-        self.users().used_names.contains_key(&creation.name)
-            && self.keyspace_named(&creation.name).is_err()
-            && !creation.is_for_restore()
+    /// Whether a keyspace that is created now would take the name of a deleted one without continuing it.
+    /// `continues` is as in [`CreateKeyspaceRequest`](crate::meta::CreateKeyspaceRequest).
+    pub fn would_reuse_name(&self, name: &str, continues: u64) -> bool {
+        self.keyspace_named(name).is_err() && self.users().is_reused(name, continues)
     }
 
     /// Notes that a keyspace's deletion can no longer be rolled back.
@@ -34,8 +39,9 @@ impl MetaState {
             return;
         }
         let names = Arc::make_mut(&mut self.keyspaces.cluster_users.used_names);
-        names.insert(name.to_owned(), id.0);
-        let oldest = names.iter().min_by_key(|(_, id)| **id).map(|(name, _)| name.clone());
+        names.entry(name.to_owned()).or_default().deleted = id.0;
+        let oldest =
+            names.iter().min_by_key(|(_, used)| used.deleted).map(|(name, _)| name.clone());
         let forgotten = oldest.filter(|_| names.len() > MAX_USERS);
         forgotten.iter().for_each(|name| _ = names.remove(name));
         self.edit_users(now_ms, |user| {
@@ -45,14 +51,18 @@ impl MetaState {
     }
 
     /// Notes that a keyspace begins to serve.
-    pub(in crate::meta) fn settle_roles(&mut self, creation: &CreateKeyspaceRequest, now_ms: u64) {
-        let name = &creation.name;
-        if !self.users().used_names.contains_key(name) {
+    pub(in crate::meta) fn settle_roles(&mut self, create: &CreateKeyspace, now_ms: u64) {
+        let (name, users) = (&create.terms.name, &mut self.keyspaces.cluster_users);
+        if !users.used_names.contains_key(name) {
             return;
         }
-        self.keyspaces.cluster_users.drop_used_name(name);
+        let is_reused = users.is_reused(name, create.terms.continues);
+        if is_reused {
+            let names = Arc::make_mut(&mut users.used_names);
+            names.entry(name.clone()).or_default().first_group = create.first.0;
+        }
         self.edit_users(now_ms, |user| {
-            let keyspaces = user.ended.remove_entry(name).filter(|_| creation.is_for_restore());
+            let keyspaces = user.ended.remove_entry(name).filter(|_| !is_reused);
             user.grant(&ClusterUser {
                 keyspaces: keyspaces.into_iter().collect(),
                 ..Default::default()
@@ -69,6 +79,10 @@ impl MetaState {
 }
 
 impl Users {
+    fn is_reused(&self, name: &str, continues: u64) -> bool {
+        self.used_names.get(name).is_some_and(|used| continues < used.first_group.max(1))
+    }
+
     /// Returns whether a user has changed.
     pub(super) fn edit_all(&mut self, edit: impl Fn(&mut ClusterUser)) -> bool {
         let changed = Vec::from_iter(self.iter().filter_map(|(name, user)| {

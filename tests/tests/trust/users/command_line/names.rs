@@ -32,6 +32,14 @@ fn roles_end_with_their_keyspace_and_come_back_only_with_its_restore() {
     root.ok("keyspace create shop");
     new.ok("--keyspace shop put key second");
     assert_eq!([&old, &new].map(|user| status(&node, user)), [403, 200]);
+
+    // The backup has the first tenant's data.
+    for (option, expected) in [("", 403), (" --keep-access", 200)] {
+        root.ok("user grant new --keyspace shop --write=");
+        root.ok("keyspace delete shop --force");
+        root.ok(&format!("restore {backup}{option}"));
+        assert_eq!([&old, &new].map(|user| status(&node, user)), [403, expected]);
+    }
 }
 
 #[test]
@@ -45,6 +53,7 @@ fn a_name_is_not_used_again_while_a_file_opens_it() {
         root.ok(&format!("keyspace delete {name}"));
         root.says(&format!("keyspace create {name}"), 3, entry);
     }
+    root.ok("keyspace create talk --keep-access");
     reloaded(&node, || users.edit("revoke old --keyspace shop --write="));
     root.ok("keyspace create shop");
     assert_eq!(send(&node, &old, "GET /ks/shop/kv/key", "").status, 403);
