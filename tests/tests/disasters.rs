@@ -7,6 +7,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+#[path = "disasters/operator.rs"]
+mod operator;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     env, fs,
@@ -268,6 +271,10 @@ impl Disasters {
     }
 }
 
+fn seconds() -> u64 {
+    env::var("RAFTKV_TEST_DISASTERS").map_or(sized(10, 15), |text| text.parse().unwrap())
+}
+
 /// A node's view of the cluster, if it answers.
 fn view_at(cluster: &Cluster, place: usize) -> Option<ClusterView> {
     let mut node = http::Connection::open(cluster.node(place).address()).ok()?;
@@ -289,15 +296,13 @@ impl Drop for Disasters {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_acknowledged_is_lost_while_the_disks_of_a_majority_are_whole() {
-    let seconds =
-        env::var("RAFTKV_TEST_DISASTERS").map_or(sized(10, 15), |text| text.parse().unwrap());
     let mut disasters = Disasters::new(generator());
     let endpoints = disasters.cluster.endpoints();
     let options =
         LoadOptions { writers: 4, counters: 2, request_timeout: PATIENCE, errors_allowed: false };
     let mut load = Load::start_with(&endpoints, options).await;
     let mut clients = Registers::start(&endpoints, KEYS, READERS, PATIENCE).await;
-    let end = Instant::now() + Duration::from_secs(seconds);
+    let end = Instant::now() + Duration::from_secs(seconds());
     while Instant::now() < end {
         let now = Instant::now();
         disasters.revive(now);
