@@ -136,7 +136,7 @@ pub struct Import {
     /// Check the file and count its keys; this needs no cluster and writes nothing.
     #[arg(long)]
     pub dry_run: bool,
-    /// Give this TTL to keys that have a lease in etcd (default: they do not expire).
+    /// Give this TTL to keys that have a lease in etcd (default: refuse them).
     #[arg(long, value_name = "DURATION", value_parser = super::ttl)]
     pub lease_ttl: Option<Duration>,
     /// End an unfinished import of an etcd instead: remove its data and open the empty keyspace.
