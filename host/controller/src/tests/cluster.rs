@@ -358,6 +358,7 @@ impl Cluster {
             | Kind::Outbox(_)
             | Kind::Backlog(_)
             | Kind::Locks(_)
+            | Kind::List(_)
             | Kind::PluginLog(_) => {
                 panic!("the controller reads no data")
             }
