@@ -15,7 +15,6 @@ use raft_kv_proto::{
     },
 };
 use raft_kv_tests::{ClusterOptions, Node, NodeOptions, cli, grpc};
-use serde_json::json;
 use tempfile::TempDir;
 use tokio::{sync::watch, time::timeout};
 

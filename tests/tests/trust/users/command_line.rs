@@ -311,8 +311,9 @@ async fn the_data_of_a_cluster_with_users_is_never_open_after_a_restore() {
     let (source, target) = (node(), node());
     let (root, stranger) = (Caller::root(&source), Caller::stranger(&target));
     let [set, single] = ["set", "single"].map(|name| path(source.folder(), name));
+    root.ok("keyspace create vault --shards 1");
+    let app = root.issue("user add app --keyspace vault --read key");
     for line in [
-        "keyspace create vault --shards 1",
         "--keyspace vault put key secret",
         "put key secret",
         &format!("backup create {set} --all-keyspaces"),
@@ -345,8 +346,8 @@ async fn the_data_of_a_cluster_with_users_is_never_open_after_a_restore() {
         }
     });
     assert!(!stranger.is_known());
-    assert_eq!(root.at(&target).ok("--keyspace vault get key"), "secret");
-    assert_eq!(root.at(&target).ok("user list"), "root: token 1, admin");
+    assert_eq!(app.at(&target).ok("--keyspace vault get key"), "secret");
+    assert_eq!(root.at(&target).ok("user list"), root.ok("user list"));
 }
 
 #[test]

@@ -68,7 +68,7 @@ pub(in crate::users) const KEYS: [&str; 48] = [
     "/raftkv.v1.StateMachine/Wait",
     "/raftkv.v1.StateMachine/Watch",
 ];
-pub(super) const MONITOR: [&str; 33] = [
+pub(super) const MONITOR: [&str; 35] = [
     "GET /status",
     "GET /metrics",
     "GET /admin/cluster",
