@@ -183,7 +183,8 @@ pub async fn run_change(remote: &Remote, printer: &mut Printer, change: Change) 
 pub fn print_end(printer: &mut Printer, ended: Result<ClusterOperation, Error>) -> Result {
     let (operation, failure) = match ended {
         Ok(operation) => {
-            let text = format!("{}\n", text::cluster::end(&operation));
+            let breaks = text::plugin::breaks(&operation.breaks);
+            let text = format!("{}\n{breaks}", text::cluster::end(&operation));
             return printer.print(&text, [json::of(&operation)]);
         }
         Err(Error::StillRunning { operation }) => {
