@@ -46,10 +46,11 @@ async fn the_stub_of_a_deleted_version_reads_its_form_of_a_result() {
         assert_eq!(upload.status, 200, "{}", upload.text());
     }
     says(&node, "keyspace create a --plugin bank --version 0.1.0", 0, "");
-    let both = balance(&node).await;
-    // The running version's field comes first: a key of five bytes, and a double.
-    let old_field = &both[..13];
-    assert_eq!(old_field[5..], 500_f64.to_le_bytes());
+    // The running version's field comes first: its key, and a double.
+    let first = balance(&node).await;
+    let key_bytes = first.windows(8).position(|value| value == 500_f64.to_le_bytes()).unwrap();
+    let old_field = &first[..key_bytes + 8];
+    let has_old_field = |answer: Bytes| answer.windows(old_field.len()).any(|it| it == old_field);
     for number in 2..=4 {
         says(&node, &format!("plugin activate bank 0.{number}.0"), 0, "");
     }
@@ -58,10 +59,9 @@ async fn the_stub_of_a_deleted_version_reads_its_form_of_a_result() {
     // The second version inherits the interface of the first, and passes it on.
     for number in 1..=3 {
         says(&node, &format!("plugin delete bank 0.{number}.0"), 0, "");
-        let answer = balance(&node).await;
-        assert!(answer.windows(13).any(|field| field == old_field), "{number}: {answer:?}");
+        assert!(has_old_field(balance(&node).await), "without version {number}");
     }
     node.kill();
     node.restart();
-    assert!(balance(&node).await.windows(13).any(|field| field == old_field));
+    assert!(has_old_field(balance(&node).await));
 }
