@@ -76,7 +76,7 @@ async fn beyond_loopback_a_node_needs_tls_for_both_clients_and_peers_and_has_to_
     let ((certificate, key), ca) = (pki.pair("alice"), pki.file("ca.crt"));
     let run = |line: &str| {
         let line = format!("--cacert {ca} --cert {certificate} --key {key} {line}");
-        raft_kv_tests::cli::run(&format!("https://{local}"), line.split(' '))
+        cli::run(&format!("https://{local}"), line.split(' '))
     };
     let root = run("user add root --admin").text();
     assert_eq!(run("auth on").code, 0);
