@@ -1,7 +1,7 @@
 //! Removals of nodes and replicas weaken no shard unasked, and a removed node stops serving.
 
 use raft_kv_proto::{message, v1};
-use raft_kv_tests::{Cluster, Metrics, Signal, cli, grpc, wait_for};
+use raft_kv_tests::{Cluster, Metrics, ReservedPort, Signal, cli, grpc, wait_for};
 
 use crate::support::{OVER_WITHIN, begun, done, ended, four_nodes, said, three_nodes};
 
@@ -32,6 +32,10 @@ fn a_removal_that_leaves_too_few_replicas_has_to_ask_for_them_and_the_shortfall_
 
     said(&cluster, "node remove node3 --replicas 2");
     let shards = cluster.view_at(0).shard_ids().len();
+    // A replica that is being added does not count yet.
+    let port = ReservedPort::take();
+    said(&cluster, &format!("node add absent {}", port.address()));
+    begun(&cluster, 0, "POST", "/admin/shard/shard_0/replica", r#"{"node": "absent"}"#);
     let status = said(&cluster, "status");
     assert!(status.contains(&format!("shards with fewer than 3 replicas: {shards},")), "{status}");
     let short = Metrics::of(cluster.node(0)).sum("raftkv_shards_under_replicated", &[]);

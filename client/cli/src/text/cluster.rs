@@ -91,11 +91,10 @@ fn troubles(cluster: &ClusterState) -> Vec<String> {
     lines
 }
 
-/// A line on the shards that have too few replicas, and no operation that may add one.
+/// A line on the shards that have too few voters, also while an operation adds one.
 fn shortfall(cluster: &ClusterState) -> Option<String> {
     let wanted = cluster.replicas_wanted as usize;
-    let is_short =
-        |shard: &&ClusterShard| shard.operation.is_none() && shard.replicas.len() < wanted;
+    let is_short = |shard: &&ClusterShard| shard.replicas.len() < wanted;
     let short = Vec::from_iter(cluster.shards.iter().filter(is_short));
     let advice = match cluster.nodes.iter().filter(|node| !node.draining).count() {
         nodes if nodes < wanted => "have another node join",
