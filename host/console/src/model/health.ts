@@ -43,7 +43,8 @@ export function problemsOf(reading: Reading, rates: Rates | undefined, deploymen
   return problems.sort((one, other) => WORST_FIRST.indexOf(one.tone) - WORST_FIRST.indexOf(other.tone));
 }
 
-export const lacksReplica = (shard: Shard, cluster: Cluster): boolean => shard.replicas.length < cluster.replicas_wanted;
+export const lacksReplica = (shard: Shard, cluster: Cluster): boolean =>
+  shard.replicas.length < cluster.replicas_wanted;
 
 function* ofShards(cluster: Cluster): Generator<Problem> {
   const { shards } = cluster;
