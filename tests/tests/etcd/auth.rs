@@ -235,7 +235,7 @@ async fn users_hold_through_a_restore_a_full_quota_and_a_rollback() {
         run(&node, &format!("{token} {line}"));
     }
     run(&node, "keyspace delete one --force");
-    run(&node, &format!("restore {folder}"));
+    run(&node, &format!("restore {folder} --allow-open"));
     assert_eq!([anonymous.get("k", ""), before.get("k", "")], [NO_USER, INVALID_TOKEN]);
 
     run(&node, "keyspace quota one --max-bytes 1");

@@ -37,7 +37,8 @@ impl<'a> Restore<'a> {
         check_level(manifest, level_of(&cluster))?;
         upload_modules(&admin, folder, manifest, options).await?;
         let is_own = cluster.cluster_id == manifest.cluster_id && name == manifest.keyspace.name;
-        let group = manifest.parts.first().filter(|_| is_own).map_or(0, |part| part.group);
+        let group =
+            manifest.parts.iter().map(|part| part.group).max().filter(|_| is_own).unwrap_or(0);
         let create = |new: NewKeyspace| {
             admin.create_keyspace(new.restores(group).keep_access(options.keeps_access))
         };

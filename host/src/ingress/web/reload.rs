@@ -124,12 +124,20 @@ impl Reload {
     }
 }
 
-/// Refuses an edit that gives an issuer's users other ids only because the order of issuers has changed.
+/// Refuses an edit that moves ids between issuers only because their order has changed.
 fn check_ids_stay(earlier: &Sites, sites: &Sites) -> Result<(), String> {
     for (keyspace, site) in sites {
         let before = earlier.get(keyspace).map_or(&[][..], |site| &site.issuers);
         for issuer in site.issuers.iter().filter(|issuer| !issuer.has_own_prefix) {
             let same = before.iter().find(|one| one.name == issuer.name);
+            let owner = before.iter().find(|one| one.id_prefix == issuer.id_prefix);
+            if let Some(Issuer { name: owner, .. }) = owner.filter(|_| same.is_none()) {
+                return Err(format!(
+                    "the web file would give issuer {:?} the ids of the end users of {owner:?} in \
+                     keyspace {keyspace}: set its id-prefix, to \"\" if it has the same users",
+                    issuer.name
+                ));
+            }
             if let Some(Issuer { name, id_prefix, .. }) =
                 same.filter(|same| same.id_prefix != issuer.id_prefix)
             {

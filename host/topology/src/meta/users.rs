@@ -120,13 +120,16 @@ impl Users {
         self.rows.iter().filter_map(|(name, row)| Some((name.as_str(), row.user.as_ref()?)))
     }
 
-    /// The lifetime of a user's newest token: 0 for no limit, or if the user never had a token. None if all
-    /// its tokens were revoked.
+    /// The lifetime of a user's last token: 0 for no limit, or if the user never had a token. None if that
+    /// token was revoked, since an overlap may have shortened the earlier ones.
     pub fn token_lifetime_ms(&self, name: &str) -> Option<u64> {
+        let last_token = self.rows.get(name)?.last_token;
         match self.get(name)?.tokens.last() {
             Some(token) if token.expires_ms == 0 => Some(0),
-            Some(token) => token.expires_ms.checked_sub(token.created_ms).filter(|ms| *ms > 0),
-            None => (self.rows[name].last_token == 0).then_some(0),
+            Some(token) if token.id == last_token => {
+                token.expires_ms.checked_sub(token.created_ms).filter(|ms| *ms > 0)
+            }
+            _ => (last_token == 0).then_some(0),
         }
     }
 

@@ -74,6 +74,8 @@ fn end_users_of_two_issuers_never_share_an_id() {
     assert_eq!([id(&token("ada", 600)), id(&stranger)], ["ada", &of_stranger]);
     assert_refused(&site.call(&token(&of_stranger, 600), SAY, &[], ""), 401, "another issuer");
 
+    fs::write(site.file.path(), first.replace(ISSUER, "https://third.example")).unwrap();
+    wait_for("the refusal", PATIENCE, || site.node.stderr().find("would give issuer"));
     fs::write(site.file.path(), &second).unwrap();
     wait_for("the refusal", PATIENCE, || site.node.stderr().find("would change the ids"));
     fs::write(site.file.path(), format!("{second}id-prefix = '{OTHER}#'")).unwrap();

@@ -1,6 +1,7 @@
-//! Refuses the name of a deleted keyspace while the node's files open it: a deletion cannot edit those.
+//! Refuses the name of a deleted keyspace while the node's files open it, since a deletion cannot edit those.
+//! Also refuses a restore that would discard the deleted keyspace's roles.
 
-use raft_kv_proto::FeatureLevel;
+use raft_kv_proto::{FeatureLevel, keyspace::RestoreMark};
 use raft_kv_topology::meta::CreateKeyspaceRequest;
 
 use super::KeyspaceFront;
@@ -15,28 +16,47 @@ impl KeyspaceFront {
         creation: &mut CreateKeyspaceRequest,
     ) -> Result<(), ServiceError> {
         let name = &creation.name;
-        let mut entries = self.meta.enforcement.entrance().file_entries_of(name);
-        if entries.is_empty() && creation.continues == 0 {
+        let files = self.meta.enforcement.entrance().file_entries_of(name);
+        let is_restore = RestoreMark::closes(creation.quota.max_rate);
+        if files.is_empty() && !is_restore && creation.continues == 0 {
             return Ok(());
         }
         self.meta_client.catch_up_with_meta().await?;
-        if self.meta.level() < FeatureLevel::DEFAULTS {
+        let copy = self.meta.copy().clone();
+        if copy.level < FeatureLevel::DEFAULTS {
             // A node of 0.3.0 would not store it.
             creation.continues = 0;
         }
-        if entries.is_empty() || !self.meta.copy().would_reuse_name(name, creation.continues) {
+        if !copy.would_reuse_name(name, creation.continues) {
             return Ok(());
         }
-        if entries.len() > MOST_NAMED {
-            let more = entries.split_off(MOST_NAMED).len();
-            entries.push(format!("and {more} more"));
-        }
-        let message = format!(
-            "a keyspace {name} was deleted, and this node's files would open the new one to those who \
-             used it ({}): take {name} out of the files on all nodes until it is created, or keep their \
-             access with --keep-access (in the API, `keep_access`)",
-            entries.join(", ")
-        );
+        let users = copy.users().iter().filter(|(_, user)| user.ended.contains_key(name));
+        let users = Vec::from_iter(users.map(|(user, _)| user.to_owned()));
+        let message = if !files.is_empty() {
+            format!(
+                "a keyspace {name} was deleted, and this node's files would open the new one to those \
+                 who used it ({}): take {name} out of the files on all nodes until it is created, or \
+                 keep their access with --keep-access (in the API, `keep_access`)",
+                first_of(files)
+            )
+        } else if is_restore && !users.is_empty() {
+            format!(
+                "users had roles in the deleted keyspace {name} ({}), and this backup may be another \
+                 tenant's: add --keep-access to bring their roles back, or end them for good with \
+                 `keyspace create {name}` and `keyspace delete {name}`",
+                first_of(users)
+            )
+        } else {
+            return Ok(());
+        };
         Err(ServiceError::Conflict { message })
     }
+}
+
+fn first_of(mut entries: Vec<String>) -> String {
+    if entries.len() > MOST_NAMED {
+        let more = entries.split_off(MOST_NAMED).len();
+        entries.push(format!("and {more} more"));
+    }
+    entries.join(", ")
 }

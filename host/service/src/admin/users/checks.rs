@@ -32,7 +32,7 @@ pub(super) fn with_lifetime(mut trial: Trial) -> Result<Trial> {
     {
         rotate.valid_for_ms = trial.before.token_lifetime_ms(&rotate.name).ok_or_else(|| {
             let message = format!(
-                "user {} has no token left whose lifetime the new one could keep: give --expires a \
+                "the last token of user {} is gone, so the new one cannot keep its lifetime: give --expires a \
                  duration or never (in the API, `valid_for_ms` or `never_expires`)",
                 rotate.name
             );

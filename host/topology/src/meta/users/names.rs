@@ -38,8 +38,10 @@ impl MetaState {
         if self.level < FeatureLevel::DEFAULTS {
             return;
         }
+        // The name may have had another tenant before this level.
+        let first_group = self.shards_of(id).map(|shard| shard.group.0).min().unwrap_or(u64::MAX);
         let names = Arc::make_mut(&mut self.keyspaces.cluster_users.used_names);
-        names.entry(name.to_owned()).or_default().deleted = id.0;
+        names.entry(name.to_owned()).or_insert(UsedName { deleted: 0, first_group }).deleted = id.0;
         let oldest =
             names.iter().min_by_key(|(_, used)| used.deleted).map(|(name, _)| name.clone());
         let forgotten = oldest.filter(|_| names.len() > MAX_USERS);

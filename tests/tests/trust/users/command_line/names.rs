@@ -34,12 +34,10 @@ fn roles_end_with_their_keyspace_and_come_back_only_with_its_restore() {
     assert_eq!([&old, &new].map(|user| status(&node, user)), [403, 200]);
 
     // The backup has the first tenant's data.
-    for (option, expected) in [("", 403), (" --keep-access", 200)] {
-        root.ok("user grant new --keyspace shop --write=");
-        root.ok("keyspace delete shop --force");
-        root.ok(&format!("restore {backup}{option}"));
-        assert_eq!([&old, &new].map(|user| status(&node, user)), [403, expected]);
-    }
+    root.ok("keyspace delete shop --force");
+    root.says(&format!("restore {backup}"), 3, "(new)");
+    root.ok(&format!("restore {backup} --keep-access"));
+    assert_eq!([&old, &new].map(|user| status(&node, user)), [403, 200]);
 }
 
 #[test]
