@@ -142,8 +142,9 @@ pub(crate) fn is_caller_limit(status: &Status) -> bool {
 
 /// Whether a node refused a call because its caller has too many open.
 pub(crate) fn is_stream_limit(status: &Status) -> bool {
-    let detail = detail_of(status);
-    matches!(detail, Some(Detail::ResourceExhausted(limit)) if limit.limit == "caller-streams")
+    let Some(Detail::ResourceExhausted(refusal)) = detail_of(status) else { return false };
+    // A node of 0.3.0 names no limit, so it may be this one.
+    refusal.limit == "caller-streams" || (refusal.limit.is_empty() && is_caller_limit(status))
 }
 
 /// Whether a node refused a call because its keyspace does not exist.

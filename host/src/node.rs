@@ -229,13 +229,14 @@ impl Node {
         let mut folder = DataFolder::open(&config.data_dir, &config.node_id)?;
         addresses::check_move(&config, &folder)?;
         origin::check(&config, &mut folder, &listener).await?;
-        let bootstrap = Bootstrap { zone: zone.as_deref(), plugin: plugin.as_ref(), until };
-        founding::settle(&config, bootstrap, &mut folder, &listener).await?;
+        let mut bootstrap =
+            Bootstrap { zone: zone.as_deref(), plugin: plugin.as_ref(), until, plugins: None };
+        founding::settle(&config, &mut bootstrap, &mut folder, &listener).await?;
         let identity = folder.identity().cloned().expect("the folder was settled");
         let storage = Arc::new(Storage::open(&config.data_dir.join("state"), config.storage)?);
         let folders = disks.open_snapshots();
         let folders = Arc::new(folders.map_err(|source| NodeError::Snapshots { source })?);
-        let opened = open_machine(&config, &identity, plugin.as_ref(), &storage, &folders)?;
+        let opened = open_machine(&config, &identity, bootstrap, &storage, &folders)?;
         let (machine, default_plugin, copy) = opened;
         machine.residents().set_most_bytes(workflow_cache_bytes);
         let usual = EngineOptions::for_logs_of(config.raft.node_log_bytes);
@@ -400,23 +401,32 @@ impl Drop for StopsBackgroundWork {
     }
 }
 
+/// The threads that run plugins.
+fn plugin_threads(config: &NodeConfig) -> Threads {
+    // Each costs address space. Long queries may also use the cores of Raft's threads.
+    let threads = Handle::current().metrics().num_workers() + config.raft.workers;
+    let servers = Resources::detect_cores().min(threads + config.raft.appliers);
+    Threads { appliers: config.raft.appliers, servers }
+}
+
+fn open_plugins(config: &NodeConfig) -> Result<PluginStore, NodeError> {
+    let (folder, executors) = (config.data_dir.join("plugins"), plugin_threads(config).executors());
+    let plugins = PluginStore::open(folder, executors, config.compiler.clone())?;
+    Ok(plugins.with_log_lines(config.limits.requests.plugin_log_lines))
+}
+
 /// Opens the state machine, and writes the initial shard records of a new cluster. Also returns the
 /// bootstrap plugin and the initial copy of the cluster's state.
 fn open_machine(
     config: &NodeConfig,
     identity: &Identity,
-    plugin: Option<&PluginFile<'_>>,
+    Bootstrap { plugin, plugins, .. }: Bootstrap<'_>,
     storage: &Arc<Storage>,
     folders: &Arc<SnapshotFolders>,
 ) -> Result<(Arc<Machine>, PluginId, MetaState), NodeError> {
-    // Each costs address space. Long queries may also use the cores of Raft's threads.
-    let threads = Handle::current().metrics().num_workers() + config.raft.workers;
-    let servers = Resources::detect_cores().min(threads + config.raft.appliers);
-    let threads = Threads { appliers: config.raft.appliers, servers };
-    let folder = config.data_dir.join("plugins");
-    let plugins = PluginStore::open(folder, threads.executors(), config.compiler.clone())?;
-    let plugins = plugins.with_slots(identity.slots);
-    let plugins = Arc::new(plugins.with_log_lines(config.limits.requests.plugin_log_lines));
+    let (plugins, threads) =
+        (plugins.map_or_else(|| open_plugins(config), Ok)?, plugin_threads(config));
+    let plugins = Arc::new(plugins.with_slots(identity.slots));
     let (store, folders) = (Arc::clone(&plugins), Arc::clone(folders));
     // No group starts before the cluster has registered the folder.
     let fresh_from = GroupId(identity.noted.map_or(u64::MAX, |noted| noted.fresh_from));

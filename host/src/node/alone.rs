@@ -41,7 +41,7 @@ pub(super) async fn disputed(began_alone: bool, network: &Network) -> MemberCall
 /// Records the call, so that a restart serves nothing either. Returns why the node stops.
 pub(super) fn give_way(folder: &mut DataFolder, call: MemberCall) -> NodeError {
     let error = called(folder, &call);
-    let identity = folder.identity().cloned().expect("the node has served");
+    let identity = folder.identity().cloned().expect("the folder belongs to a cluster");
     let recorded = folder.join(Identity { alone: Some(Alone::Called(call)), ..identity });
     recorded.map_or_else(NodeError::from, |()| error)
 }
@@ -72,11 +72,7 @@ pub(super) async fn renew(
     let call =
         serve_birth(&introduction, listener, &config.allowed_hosts, &config.auth, listening).await;
     if let Some(call) = call.map_err(|error| NodeError::Server(error.to_string()))? {
-        return Err(NodeError::Refused(format!(
-            "the data folder {shown} is a copy from when this node was alone, but {call}: start \
-             with an empty folder and --join {}",
-            call.address
-        )));
+        return Err(give_way(folder, call));
     }
     let cluster_id = offline::renew(folder).map_err(|error| {
         NodeError::Refused(format!(

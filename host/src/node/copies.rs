@@ -20,8 +20,10 @@ pub(super) fn place(config: &NodeConfig, folder: &mut DataFolder) -> Result<(), 
     let (me, now) = (&config.node_id, config.advertised());
     let Some(before) = others.remove(me).filter(|before| *before != now) else { return Ok(()) };
     let mut listed = config.cluster.clone().unwrap_or_default();
-    let is_original = |address: &String| others.values().any(|known| known == address);
-    if listed.values().chain(&config.join.through).any(is_original) {
+    let is_named = |(node, at): (&String, &String)| {
+        listed.get(node) == Some(at) || config.join.through.as_ref() == Some(at)
+    };
+    if others.iter().any(is_named) {
         return Ok(());
     }
     listed.entry(me.clone()).or_insert_with(|| now.clone());

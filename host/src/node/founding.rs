@@ -29,19 +29,20 @@ use super::{
 use crate::ingress::Listener;
 
 /// The settings of a bootstrap that [`NodeConfig`] lacks.
-#[derive(Clone, Copy)]
 pub(super) struct Bootstrap<'a> {
     pub(super) zone: Option<&'a str>,
     pub(super) plugin: Option<&'a PluginFile<'a>>,
     /// No cluster is created after this time.
     pub(super) until: Option<SystemTime>,
+    /// The node's store of plugins, if the bootstrap has opened it.
+    pub(super) plugins: Option<PluginStore>,
 }
 
 /// Ensures that the folder belongs to the configured cluster. With a new folder, the node
 /// bootstraps a single-node cluster or first contacts the other members.
 pub(super) async fn settle(
     config: &NodeConfig,
-    bootstrap: Bootstrap<'_>,
+    bootstrap: &mut Bootstrap<'_>,
     folder: &mut DataFolder,
     listener: &Listener,
 ) -> Result<(), NodeError> {
@@ -79,10 +80,11 @@ pub(super) async fn settle(
 /// Bootstraps a cluster with the configured members, unless the node turns out to have one.
 async fn found(
     config: &NodeConfig,
-    Bootstrap { zone, plugin, until }: Bootstrap<'_>,
+    bootstrap: &mut Bootstrap<'_>,
     folder: &mut DataFolder,
     listener: &Listener,
 ) -> Result<(), NodeError> {
+    let (zone, plugin, until) = (bootstrap.zone, bootstrap.plugin, bootstrap.until);
     if let Some(plugin) = plugin {
         plugin.check_memory()?;
         plugin.check_initialisers(config)?;
@@ -102,7 +104,7 @@ async fn found(
     // Answer the other members while searching for them.
     let searching = async {
         if plugin.is_none() && others.is_empty() {
-            compile_default_plugin(config).await;
+            bootstrap.plugins = compile_default_plugin(config).await;
         }
         find_cluster(&introduction, &others, until, |born| join(folder, &me, born)).await
     };
@@ -121,16 +123,14 @@ async fn found(
     Ok(())
 }
 
-/// Uses the time in which the node listens for calls. The store keeps the compiled module on disk.
-async fn compile_default_plugin(config: &NodeConfig) {
-    let (folder, compiler) = (config.data_dir.join("plugins"), config.compiler.clone());
+/// Uses the time in which the node listens for calls. After a failure the start repeats this, and reports it.
+async fn compile_default_plugin(config: &NodeConfig) -> Option<PluginStore> {
+    let plugins = super::open_plugins(config).ok()?;
     let compile = move || {
-        let executors = Threads { appliers: 0, servers: 0 }.executors();
-        let plugins = PluginStore::open(folder, executors, compiler)?;
-        plugins.add(DEFAULT_PLUGIN, Path::new("the embedded plugin"))
+        plugins.add(DEFAULT_PLUGIN, Path::new("the embedded plugin")).ok()?;
+        Some(plugins)
     };
-    // The start repeats this, and reports a failure.
-    let _ = tokio::task::spawn_blocking(compile).await;
+    tokio::task::spawn_blocking(compile).await.ok()?
 }
 
 /// Joins the cluster of a node that has called this one.

@@ -107,11 +107,11 @@ fn has_lost_state(path: &Path, folder: &DataFolder) -> bool {
     is_missing && folder.identity().is_some_and(|identity| identity.has_begun)
 }
 
-/// Whether this is the cluster's only node, and no other node has contradicted that.
+/// Whether this is the cluster's only node, and neither another node nor `--join` contradicts that.
 fn is_alone(config: &NodeConfig, folder: &DataFolder) -> bool {
     let identity = folder.identity().filter(|identity| identity.doubted.is_none());
     let nodes = identity.map(|identity| addresses::recorded(config, identity));
-    nodes.is_some_and(|nodes| nodes.keys().eq([&config.node_id]))
+    config.join.through.is_none() && nodes.is_some_and(|nodes| nodes.keys().eq([&config.node_id]))
 }
 
 /// A file's creation time in Unix nanoseconds; 0 if the file system has none.

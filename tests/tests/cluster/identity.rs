@@ -130,7 +130,19 @@ async fn the_only_node_on_an_old_copy_repeats_no_version() {
     node.restart();
     assert_eq!(cluster_id(&node), seen[2].0);
 
+    // With --join, the operator expects a cluster that has other nodes.
     node.kill();
+    fs::remove_dir_all(node.data_dir()).unwrap();
+    copy_folder(&copy, node.data_dir());
+    let elsewhere = small().create();
+    node.forget_birth();
+    node.add_env("RAFT_KV_JOIN", elsewhere.address().to_string());
+    node.launch();
+    assert_ends(&mut node, 2, "is a copy, but no other node had shard");
+    node.remove_env("RAFT_KV_JOIN");
+
+    fs::remove_dir_all(node.data_dir()).unwrap();
+    copy_folder(&copy, node.data_dir());
     for part in ["state", "raft"] {
         fs::remove_dir_all(node.data_dir().join(part)).unwrap();
     }

@@ -30,7 +30,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Status;
 
 use super::{
-    ByteStream, MemberCall, PROTOCOL, Route, calls::LISTEN_FOR_CALLS, check_certificate, dial,
+    ByteStream, MemberCall, PROTOCOL, Route, calls::time_for_calls, check_certificate, dial,
     refuse_link,
 };
 
@@ -300,7 +300,7 @@ impl Introduction {
     /// Waits until the running nodes that know this one have had time to call, and returns such a call.
     pub async fn listen(&self) -> Option<MemberCall> {
         let since = self.state.lock().since;
-        sleep_until(since + LISTEN_FOR_CALLS).await;
+        sleep_until(since + time_for_calls(&self.published_address())).await;
         self.state.lock().call.clone()
     }
 

@@ -1,7 +1,7 @@
 //! How a node without its data learns that it is a member of a cluster.
 //!
 //! The others keep dialling a member that is down. While its port is closed they do so every
-//! [`REDIAL_CLOSED_PORT`], so a node that listens for [`LISTEN_FOR_CALLS`] hears from one of them before it
+//! [`REDIAL_CLOSED_PORT`], so a node that listens for the [`time_for_calls`] hears from one of them before it
 //! begins a cluster of its own. A call comes later if the others were down, or could not reach the machine.
 
 use std::{fmt, time::Duration};
@@ -9,12 +9,17 @@ use std::{fmt, time::Duration};
 use raft_kv_proto::v1::Hello;
 use serde::{Deserialize, Serialize};
 
-use super::{Address, Network};
+use super::{Address, Network, dial::LONGEST_PAUSE, is_loopback};
 
 /// The longest pause between two calls to a port that refuses connections.
 pub(super) const REDIAL_CLOSED_PORT: Duration = Duration::from_millis(60);
-/// One such pause, and as much for the call. A first start compiles its plugin meanwhile.
-pub(super) const LISTEN_FOR_CALLS: Duration = Duration::from_millis(120);
+
+/// The time within which a running node calls a member at this address. Beyond loopback, the machine or
+/// container may have been down too, so the caller has met no closed port.
+pub(super) fn time_for_calls(address: &str) -> Duration {
+    let listening = 2 * REDIAL_CLOSED_PORT;
+    if is_loopback(address) { listening } else { listening + LONGEST_PAUSE }
+}
 
 /// The call of a node whose cluster has a data folder on record for this node's id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,10 +57,12 @@ impl fmt::Display for MemberCall {
 }
 
 impl Network {
-    /// Takes note of a hello from another cluster. A node with peers ignores it: the caller is the stray one.
+    /// Takes note of a hello from another cluster. A node with peers ignores it, since the caller is the stray
+    /// one. So is a caller that was removed before this cluster got its id.
     pub(super) fn note_foreign(&self, hello: &Hello) {
         if let Some(call) = MemberCall::of(hello, &self.config.node_id)
             && self.peers.read().is_empty()
+            && !self.memory.was_removed(&hello.from)
         {
             self.called.send_replace(Some(call));
         }

@@ -127,6 +127,10 @@ impl Memory {
         *self.removed_nodes.lock() = nodes;
     }
 
+    pub(super) fn was_removed(&self, node: &str) -> bool {
+        self.removed_nodes.lock().contains(node)
+    }
+
     /// Checks the hello of a node that is not a known member. Returns false if it credibly shows
     /// that this node's folder is stale.
     ///
@@ -135,8 +139,7 @@ impl Memory {
     /// not trusted. Any other id could simply join and make the same claim as a member.
     pub(super) fn check_stranger(&self, hello: &Hello) -> bool {
         let version = self.folders.read().version;
-        let may_be_new =
-            (1..hello.since).contains(&version) && !self.removed_nodes.lock().contains(&hello.from);
+        let may_be_new = (1..hello.since).contains(&version) && !self.was_removed(&hello.from);
         !may_be_new || self.check(&hello.from, hello.remembered)
     }
 
