@@ -75,8 +75,17 @@ pub(crate) async fn check_protected(client: &RaftKVClient, options: &Options) ->
         return Ok(());
     }
     let users = client.admin().users();
-    let open = persist(options, || users.confirm()).await?.confirmation.unwrap_or_default().open;
-    let Some(node) = open.first() else { return Ok(()) };
+    let status = persist(options, || users.confirm()).await?;
+    let is_required = status.settings.is_some_and(|settings| settings.required);
+    let nodes = status.confirmation.unwrap_or_default();
+    if let Some(silent) = nodes.unconfirmed.first().filter(|_| !is_required) {
+        return Err(Error::Refused(format!(
+            "the backup is of a cluster that checks users, and node {} does not confirm that it checks \
+             any ({}): start or remove it, or run `auth on`",
+            silent.node_id, silent.reason
+        )));
+    }
+    let Some(node) = nodes.open.first() else { return Ok(()) };
     Err(Error::Refused(format!(
         "the backup is of a cluster that checks users, and node {node} would serve its data to \
          anyone: add --users if it is a set with replicated users, or turn authentication on first, \

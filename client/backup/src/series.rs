@@ -93,9 +93,12 @@ impl Series {
         blocking(move || {
             // If this fails too, the mark stays for a later job.
             let manifests = written.inspect_err(|error| {
-                if is_of_one_keyspace(error) && new.keep_partial(keep).is_ok() {
+                // Without a common moment, each keyspace may have got a backup of its own.
+                let has_some = matches!(error, Error::NotOneMoment(_))
+                    && new.folder().entries_if_any().is_ok_and(|found| !found.folders.is_empty());
+                if (has_some || is_of_one_keyspace(error)) && new.keep_partial(keep).is_ok() {
                     let path = new.folder().path().display().to_string();
-                    options.warn(&format!("the backups of the other keyspaces stay in {path}"));
+                    options.warn(&format!("the backups of single keyspaces stay in {path}"));
                 } else {
                     drop(new.delete(None));
                 }

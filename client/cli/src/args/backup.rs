@@ -100,6 +100,9 @@ pub struct Restore {
     /// Restore the newest backup of one moment below the folder from before this time: 2026-05-04T09:30:00Z, 2h (ago), or now.
     #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "abort")]
     pub before: Option<SystemTime>,
+    /// Let --before also choose a backup that is not one moment.
+    #[arg(long, requires = "before")]
+    pub any_moment: bool,
     /// First restore a set's users and turn authentication on, and name the tokens that are valid again, revoked ones included.
     #[arg(long, conflicts_with = "abort")]
     pub users: bool,

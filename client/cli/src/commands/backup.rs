@@ -153,7 +153,7 @@ pub async fn restore(remote: &Remote, printer: &mut Printer, restore: Restore) -
     };
     super::etcd::refuse_snapshot(&dir)?;
     let found = match restore.before {
-        Some(time) => newest_before(printer, time, &dir, &options).await?,
+        Some(time) => newest_before(printer, (time, restore.any_moment), &dir, &options).await?,
         None => backup::describe(&dir, &options).await?,
     };
     let dir = found.path.clone();

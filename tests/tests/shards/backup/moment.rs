@@ -181,7 +181,7 @@ fn a_series_keeps_its_newest_moment_and_the_keyspaces_that_did_not_fail() {
 }
 
 #[test]
-fn a_backup_that_is_not_one_moment_silences_no_alarm_and_is_restored_only_by_name() {
+fn a_backup_that_is_not_one_moment_silences_no_alarm_and_is_restored_only_on_request() {
     let (node, folder) = (NodeOptions::new().shards(2).start(), tempfile::tempdir().unwrap());
     let run = |words: &str, code| {
         let words = words.replace('~', folder.path().to_str().unwrap());
@@ -200,7 +200,7 @@ fn a_backup_that_is_not_one_moment_silences_no_alarm_and_is_restored_only_by_nam
         "backup create ~/later --no-pause",
         "backup list ~ --max-age 1h",
         "--keyspace chosen restore ~ --before now",
-        "--keyspace named restore ~/later",
+        "--keyspace named restore ~ --before now --any-moment",
     ] {
         run(words, 0);
     }

@@ -14,6 +14,8 @@ use crate::{Failure, Printer, Result, text};
 
 /// A backup from further in the future had a wrong clock, and must not silence the alarm.
 const CLOCK_SKEW_MS: u64 = 5 * 60_000;
+/// `--before` goes back at most this far for a backup of one moment.
+const PASSED_OVER_MS: u64 = 24 * 3_600_000;
 
 pub async fn list_backups(
     printer: &mut Printer,
@@ -32,17 +34,18 @@ pub async fn list_backups(
 
 pub async fn newest_before(
     printer: &Printer,
-    time: SystemTime,
+    (time, any_moment): (SystemTime, bool),
     dir: &Path,
     options: &Options,
 ) -> Result<Listed> {
     let (mut all, time) = (backup::list(dir, options).await?, unix_ms(time));
     warn_of_unusable(printer, &all);
     all.retain(|one| one.state == State::Complete && one.until_unix_ms <= time);
-    while let Some(torn) = all.pop_if(|one| !one.is_one_moment) {
+    let latest_ms = all.last().map_or(0, |one| one.created_unix_ms);
+    while let Some(torn) = all.pop_if(|one| !one.is_one_moment && !any_moment) {
         let path = torn.path.display();
         printer.progress.warn(&format!(
-            "{path} is passed over, because it is not one moment: to restore it, name it"
+            "{path} is passed over, because it is not one moment: to restore it, add --any-moment"
         ));
     }
     let Some(newest) = all.pop() else {
@@ -52,6 +55,13 @@ pub async fn newest_before(
             utc(time)
         )));
     };
+    if latest_ms.saturating_sub(newest.created_unix_ms) > PASSED_OVER_MS {
+        return Err(Failure::BadUsage(format!(
+            "{} is the newest backup of one moment, and more than a day older than the newest \
+             backup: name it, or add --any-moment",
+            newest.path.display()
+        )));
+    }
     if let Some(other) = all.iter().rfind(|other| !other.has_source_of(&newest)) {
         return Err(Failure::BadUsage(format!(
             "{} and the older {} are of different clusters or keyspaces: name one, without --before",

@@ -9,7 +9,7 @@ use chrono::{DateTime, Utc};
 use raft_kv_backup::{self as backup, Options, SetRestore};
 use raft_kv_client::{Error, NewToken, RaftKVClient, UserList, UserRights};
 
-use super::{of_set, print_backups};
+use super::{of_set, print_backups, schedule::until_signal};
 use crate::{Failure, Printer, Remote, Result, commands::user::restored_users};
 
 pub async fn restore_with_users(
@@ -30,17 +30,17 @@ pub async fn restore_with_users(
     }
     let own = OwnAdmin::add(remote, &client).await?;
     let mut summaries = Vec::new();
-    let restored: Result = async {
+    let restored: Result = until_signal(async {
         summaries.push(restored_users(printer, &backup::restore_users(&own.client, &users).await?));
         backup::restore_auth(&own.client, &settings).await?;
         if let Some(data) = data {
             summaries.splice(..0, of_set(remote, data.run(&own.client).await?));
         }
         Ok(())
-    }
+    })
     .await;
     own.remove(printer).await;
-    // Also after a failure: a second run would not name the tokens that this one has made valid.
+    // Also after a failure or a signal: a second run would not name the tokens that this one has made valid.
     let printed = print_backups(printer, summaries);
     restored.and(printed)
 }

@@ -50,7 +50,7 @@ impl BackupFront {
             }
         })?;
         if request.needs_users && step != RestoreStep::Abort {
-            self.check_protected().await?;
+            self.check_protected(step).await?;
         }
         if matches!(step, RestoreStep::Seal | RestoreStep::Open) {
             self.check_not_deleted(route.group).await?;
@@ -90,14 +90,22 @@ impl BackupFront {
         }
     }
 
-    /// Refuses a cluster in which a node serves anyone.
-    async fn check_protected(&self) -> Result<(), ServiceError> {
+    /// Refuses a cluster in which a node serves anyone. A restore that has begun outlasts the failure of a node.
+    async fn check_protected(&self, step: RestoreStep) -> Result<(), ServiceError> {
         let copy = self.meta.copy().clone();
         if copy.users().settings().required {
             return Ok(());
         }
-        let open = self.confirmations.confirm_access(copy.version).await.open;
-        let Some(node) = open.first() else { return Ok(()) };
+        let nodes = self.confirmations.confirm_access(copy.version).await;
+        let silent = nodes.unconfirmed.first().filter(|_| matches!(step, RestoreStep::Begin(_)));
+        if let Some(v1::UnconfirmedNode { node_id, reason, .. }) = silent {
+            let message = format!(
+                "the backup is of a cluster that checks users, and node {node_id} does not confirm \
+                 that it checks any ({reason}): start or remove it, or run `auth on`"
+            );
+            return Err(ServiceError::Conflict { message });
+        }
+        let Some(node) = nodes.open.first() else { return Ok(()) };
         let message = format!(
             "the backup is of a cluster that checks users, and node {node} would serve its data to \
              anyone: turn authentication on first"
