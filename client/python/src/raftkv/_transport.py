@@ -245,7 +245,6 @@ class Call(ABC, Generic[T]):
                 if self._retry_after is None:
                     raise
             except errors.Error as error:
-                self._failure = error
                 if isinstance(error, errors.TlsError) or error.code == OTHER_CLUSTER:
                     unusable.add(self.node)
                     if len(unusable) == len(transport.endpoints):
@@ -256,6 +255,8 @@ class Call(ABC, Generic[T]):
                 elif not self._request.wait:
                     transport.leave(self.node)
                     raise
+                # An error that is raised and kept forms a cycle, which keeps the client alive.
+                self._failure = error
             transport.leave(self.node)
             self.node = (self.node + 1) % len(transport.endpoints)
             left = self._wait_ends + self._timeout - monotonic()
