@@ -245,6 +245,7 @@ async fn a_second_header_a_lease_and_a_cut_off_export_are_refused() {
         (&format!("{ETCD_A}\n{ETCD_B}"), "line 2: the key has a lease in etcd", 1),
         (&format!(r#"{{"kvs":[{ETCD_A}],"more":true}}"#), "line 1: etcd has more keys", 1),
         (&lines[..2].concat(), "line 1: the export that begins here lacks its last line", 2),
+        (&lines[1..].concat(), "line 2: the export that ends here lacks its first line", 2),
         (&[lines[0], &whole].concat(), "line 1: the export that begins here", 3),
         (r#"{"key":"a","value":"","expires_at_ms":1800000000}"#, "line 1: expires_at_ms is", 0),
         ("key,value,expires_at_ms\na,1,1.9E+12", "line 2: expires_at_ms is", 0),

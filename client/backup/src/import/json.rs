@@ -19,6 +19,8 @@ const EXAMPLE: &str = r#"{"key":"a","value":"b","ttl_ms":5000}"#;
 const CUT: &str = "the input ends in the middle of its JSON: is the file complete?";
 const CUT_EXPORT: &str = "the export that begins here lacks its last line, so keys are missing: \
                           export again, or remove the field \"export\" to import a part on purpose";
+const CUT_BEGINNING: &str = "the export that ends here lacks its first line, so keys are missing: \
+                             export again, or remove the field \"export\" to import a part on purpose";
 const CUT_ANSWER: &str = "etcd has more keys than this export holds: export again without --limit, \
                           or remove the field \"more\" to import a part on purpose";
 
@@ -67,8 +69,9 @@ pub(super) fn read(
     if let Some(place) = parser.partial_answer {
         return Err(place.fault(CUT_ANSWER));
     }
-    if parser.open_exports > 0 {
-        return Err(parser.open_since.fault(CUT_EXPORT));
+    if parser.open_exports != 0 {
+        let cut = if parser.open_exports > 0 { CUT_EXPORT } else { CUT_BEGINNING };
+        return Err(parser.open_since.fault(cut));
     }
     Ok(Imported { format: format.unwrap_or_default(), ..Imported::default() })
 }
@@ -141,13 +144,12 @@ impl<R: BufRead> Parser<'_, R> {
     fn note_mark(&mut self, fields: &Fields) -> Result<(), Fault> {
         match fields.get(EXPORT) {
             None | Some(Cell::Null) => {}
-            Some(Cell::Text(mark)) if mark == BEGIN => {
+            Some(Cell::Text(mark)) if mark == BEGIN || mark == END => {
                 if self.open_exports == 0 {
                     self.open_since = fields.place;
                 }
-                self.open_exports += 1;
+                self.open_exports += if mark == BEGIN { 1 } else { -1 };
             }
-            Some(Cell::Text(mark)) if mark == END => self.open_exports -= 1,
             Some(_) => {
                 return Err(fields.place.fault(format!("export must be {BEGIN:?} or {END:?}")));
             }

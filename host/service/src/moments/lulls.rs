@@ -102,7 +102,9 @@ impl Lulls {
             _ = timeout(LONGEST_LULL, shares.recv()).await;
             drop(shares);
             self.step(&mut nodes, &order, Step::Release).await;
-            sleep((began.elapsed() * (nodes.len() as u32 + 1)).min(LONGEST_REST)).await;
+            // Any node may ask for lulls, also one that has no replica of the keyspace.
+            let askers = self.routing.node_addresses().len() as u32;
+            sleep((began.elapsed() * (askers + 1)).min(LONGEST_REST)).await;
         }
     }
 
