@@ -28,6 +28,8 @@ git archive "$commit" | tar -x -m -C "$source"
 
 clients() {
     local records=(tests/fixtures/level-?.tar.xz) language code=0
+    PYTEST_ADDOPTS=$(sed -n "s/^${commit:0:8} /--deselect=/p" scripts/release-tests.txt)
+    export PYTEST_ADDOPTS
     mkdir "$source/programs"
     ln -s -- "$programs"/raft-kv{,-client,-plugin} "$source/programs"
     # The recorded module spares the tests a build of their own.
