@@ -308,10 +308,13 @@ mod tests {
             let forged = Hello { level, ..hello("node2", 0, folder) };
             assert!(memory.follow_level(&forged).unwrap_err().contains("keeps its level"));
         }
-        let named = memory.follow_level(&Hello { level, ..hello("node2", 0, 7) });
+        let unknown = FeatureLevel::NEWEST.next().number();
+        let named = memory.follow_level(&Hello { level: unknown, ..hello("node2", 0, 7) });
         assert!(named.unwrap_err().contains("does not support"));
         memory.follow_level(&hello("node2", 0, 0)).unwrap();
         assert_eq!(memory.levels.cluster().number(), 2);
+        memory.follow_level(&Hello { level, ..hello("node2", 0, 7) }).unwrap();
+        assert_eq!(memory.levels.cluster().number(), level);
     }
 
     #[test]
