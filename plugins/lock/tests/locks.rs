@@ -160,6 +160,7 @@ fn held_locks_come_in_pages() {
 #[test]
 fn a_person_can_type_it() {
     let mut host = Host::new();
+    route(&mut host, "door");
     assert_eq!(
         host.apply(br#"{"op": "acquire", "lock": "door", "owner": "ann", "ttl_ms": 1000}"#),
         Ok(br#"{"owner":"ann","token":1,"expires_ms":1000}"#.to_vec())

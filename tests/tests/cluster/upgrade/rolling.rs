@@ -286,7 +286,7 @@ fn both_releases_offer_http_sessions_in_a_mixed_cluster() {
 #[ignore = "needs the previous release: make upgrade-test"]
 fn zones_outlive_a_rollback_and_reach_a_node_after_its_upgrade() {
     let installed = Installed::new(Release::This);
-    let node = NodeOptions::new().default_plugin();
+    let node = NodeOptions::new().default_plugin().env(HOLD, "5");
     let mut cluster = ClusterOptions::new().node(node.program(installed.path())).create();
     // The bootstrap lists these members against the order of their ids.
     for (place, zone) in ["c", "b", "a"].into_iter().enumerate() {
