@@ -7,7 +7,11 @@ use std::{fs, process::Command};
 use etcd_client::{Client, GetOptions, WatchOptions};
 use raft_kv_etcd_file::{Contents, to_vec};
 use raft_kv_plugin_etcd::protocol::{KeyValue, Position};
-use raft_kv_tests::{Node, NodeOptions, binary, cli, wait_for};
+use raft_kv_proto::{
+    message,
+    v1::{ReadShardRequest, ShardContent},
+};
+use raft_kv_tests::{Node, NodeOptions, binary, cli, eventually, wait_for};
 use serde_json::json;
 use tonic::Code;
 
@@ -81,15 +85,24 @@ async fn listed(client: &mut Client, revision: i64) -> (i64, Vec<String>) {
 }
 
 /// Begins an import that is too slow to get beyond its first batch, and kills it.
-fn interrupt(node: &Node, snapshot: &[u8]) {
+async fn interrupt(node: &Node, snapshot: &[u8]) {
     let path = node.folder().join("slow.db");
     fs::write(&path, snapshot).unwrap();
     let mut command = Command::new(binary("raft-kv-client"));
     command.args(["--endpoints", &node.endpoint(), "--keyspace=one", "import", "--rate=1"]);
     let _importer = Background::start(command.arg(path));
-    wait_for("the first batch", PATIENCE, || {
-        run(node, "--keyspace one plugin rows etcd").contains("k2 at 2").then_some(())
-    });
+    // The rows are closed meanwhile, since the import may bring users. Their count is not.
+    let admin = node.client().await.keyspace("one").admin();
+    eventually("the first batch", PATIENCE, async || {
+        let request = message!(ReadShardRequest { content: ShardContent::Digests.into() });
+        let (_, mut digests) = admin.read_shard(request).await.unwrap();
+        let mut rows = 0;
+        while let Some(part) = digests.next().await.unwrap() {
+            rows += part.digest.map_or(0, |digest| digest.rows);
+        }
+        (rows > 100).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -165,7 +178,7 @@ async fn a_bad_file_or_target_is_refused_and_changes_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_import_serves_nothing_and_two_commands_can_resume_it() {
     let (mut node, snapshot) = (node(), large(2));
-    interrupt(&node, &snapshot);
+    interrupt(&node, &snapshot).await;
     node.kill();
     node.restart();
     check(import(&node, "one", &small()), 4, "import --abort");
@@ -192,7 +205,7 @@ async fn an_interrupted_import_serves_nothing_and_two_commands_can_resume_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_abort_empties_a_full_keyspace_and_little_fuel_or_min_revision_hinder_no_import() {
     let node = node();
-    interrupt(&node, &large(600));
+    interrupt(&node, &large(600)).await;
     run(&node, "keyspace quota one --max-bytes 1KiB");
     wait_for("the quota", PATIENCE, || {
         run(&node, "keyspace show one --output json").contains(r#""full":true"#).then_some(())

@@ -71,7 +71,7 @@ fn check_counts_the_log_entries_that_the_rows_lack() {
 }
 
 #[test]
-fn status_warns_of_endpoints_in_different_clusters() {
+fn status_refuses_endpoints_in_different_clusters() {
     let (one, other) = (shared_node(), NodeOptions::new().shards(1).start());
     let status = |second: String| {
         cli::run(&format!("{},{second}", one.endpoint()), ["status", "--timeout", "30s"])
@@ -79,7 +79,7 @@ fn status_warns_of_endpoints_in_different_clusters() {
     let same = status(format!("localhost:{}", one.address().port()));
     assert_eq!((same.code, same.stderr.as_str()), (0, ""));
     let mixed = status(other.endpoint());
-    assert_eq!(mixed.code, 0);
+    assert_eq!(mixed.code, 3);
     for (id, at) in
         [&*one, &other].map(|node| (node.status()["cluster_id"].clone(), node.endpoint()))
     {
