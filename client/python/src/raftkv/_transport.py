@@ -255,8 +255,6 @@ class Call(ABC, Generic[T]):
                 elif not self._request.wait:
                     transport.leave(self.node)
                     raise
-                # Not for a final error: its traceback would keep this call and the client alive.
-                self._failure = error
                 # An error that is raised and kept forms a cycle, which keeps the client alive.
                 self._failure = error
             transport.leave(self.node)
