@@ -47,7 +47,8 @@ async fn two_clusters_share_no_seed_of_a_command_or_a_migration() {
         let node = with(DICE).start();
         let client = node.client().await;
         all.extend(seeds(&client).await);
-        let activation = br#"{"version": "2.0.0", "shards": "all"}"#;
+        // Its way down draws another seed, so a rollback would lose the first.
+        let activation = br#"{"version": "2.0.0", "shards": "all", "allow_breaking": true}"#;
         for (path, body) in
             [("/admin/plugin", &next[..]), ("/admin/plugin/dice/activate", activation)]
         {

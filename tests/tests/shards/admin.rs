@@ -295,7 +295,7 @@ async fn a_shard_that_moved_is_found_through_nodes_that_led_it_before() {
         assert_eq!(answer.status, 200, "{}", answer.text());
         let client = client_of(&cluster, place).await;
         client.put("one/more", "v").await.unwrap();
-        done(&cluster, place, "DELETE", &format!("{replicas}/{}", id(place)), "");
+        done(&cluster, place, "DELETE", &format!("{replicas}/{}?replicas=1", id(place)), "");
         data.check(&cluster).await;
     }
 }
