@@ -170,6 +170,12 @@ fn narrow_contexts(block: &mut ItemImpl) {
 fn exports(object: &Type) -> Tokens {
     let private = private();
     quote! {
+        const _: () = ::core::assert!(
+            !#private::AddedType::lacks_rules::<#object>(),
+            "a plugin with workflows needs `#[object(workflows = 2)]` on its main type; if its workflows \
+             were written without that, first read \"Code for the first rules\" in docs/workflows.md"
+        );
+
         ::raft_kv_sdk::plugin!(
             ::raft_kv_sdk::object::Objects<#object>,
             wake,

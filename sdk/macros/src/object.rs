@@ -94,9 +94,9 @@ pub fn expand(options: Tokens, item: &mut ItemStruct) -> syn::Result<Tokens> {
     let rules = match options.workflows.as_ref().map(|number| (number, number.base10_digits())) {
         None | Some((_, "1")) => None,
         Some((_, "2")) => Some(quote!(
-            const __SECOND_RULES: bool = true;
+            const __ACCEPTS_RULES: bool = true;
         )),
-        Some((number, _)) => return refuse(number, "`workflows` is 1 or 2"),
+        Some((number, _)) => return refuse(number, "write `workflows = 2`"),
     };
     let result = |value| quote!(::core::result::Result<#value, ::raft_kv_sdk::Failure>);
     let (loaded, done) = (result(quote!(Self)), result(quote!(())));

@@ -43,7 +43,7 @@ pub trait Object: Sized {
     const __WIDE_FIELDS: &[&str] = &[];
     /// Whether it has `workflows = 2`.
     #[doc(hidden)]
-    const __SECOND_RULES: bool = false;
+    const __ACCEPTS_RULES: bool = false;
     #[doc(hidden)]
     fn load(fields: &mut Members<'_>) -> Result<Self, Failure>;
     #[doc(hidden)]
@@ -89,8 +89,8 @@ pub trait Methods: Object + 'static {
     #[doc(hidden)]
     const __CODE: [&str; 2] = ["", ""];
     #[doc(hidden)]
-    fn __rules() -> workflow::Rules {
-        const { added::uses::<Self>().rules }
+    fn __source() -> workflow::SourceHash {
+        const { added::uses::<Self>().source }
     }
     /// Runs a workflow until it ends, or with `None` has to wait.
     #[doc(hidden)]
@@ -531,7 +531,7 @@ pub(super) fn run<O: Methods>(
             rows::put(context, &row_key, &changed)?;
         }
         if O::HAS_WORKFLOWS {
-            workflow::advance_due(&call, O::__replay)?;
+            workflow::advance_due(&call)?;
         }
         Ok(response)
     })

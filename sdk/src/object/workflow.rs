@@ -75,45 +75,39 @@ pub(super) use self::runs::{
 pub(super) use self::store::check_timer;
 
 thread_local! {
-    /// Those of the running plugin.
-    pub(super) static RULES: Cell<Rules> = const { Cell::new(Rules::NONE) };
+    /// That of the running plugin.
+    pub(super) static SOURCE: Cell<SourceHash> = const { Cell::new(SourceHash::NONE) };
 }
 
-/// What a plugin's workflows are subject to.
+/// Tells the code of a plugin's workflows from that of other versions.
 #[doc(hidden)]
 #[derive(Clone, Copy)]
-#[non_exhaustive]
-pub struct Rules {
-    /// Whether it has `workflows: 2`.
-    pub is_second: bool,
-    /// Tells its code from that of other versions.
-    pub code: u32,
-}
+pub struct SourceHash(pub(super) u32);
 
-impl Rules {
-    /// Those of a plugin without workflows.
-    pub const NONE: Self = Self { is_second: false, code: 0 };
+impl SourceHash {
+    /// That of a plugin without workflows.
+    pub const NONE: Self = Self(0);
 
-    /// Adds those of another type, or a hash of the source.
+    /// Adds a hash of more source.
     #[must_use]
-    pub const fn with(self, is_second: bool, mut source: &[u8]) -> Self {
-        let mut code = self.code;
+    pub const fn with(self, mut source: &[u8]) -> Self {
+        let mut code = self.0;
         while let [byte, rest @ ..] = source {
             (code, source) = ((code ^ *byte as u32).wrapping_mul(0x0100_0193), rest);
         }
         // A step of an older SDK has the code 0.
-        Self { is_second: self.is_second | is_second, code: code | 1 }
+        Self(code | 1)
     }
 }
 
-fn rules() -> Rules {
-    RULES.get()
+fn source_hash() -> u32 {
+    SOURCE.get().0
 }
 
 /// The functions by which a language runs workflows.
 #[doc(hidden)]
 pub mod __private {
-    pub use super::Rules;
+    pub use super::SourceHash;
     pub use super::choice::{Listener, Settled, listen, next, release};
     pub use super::decision::End;
     pub use super::executor::{Guard, Start, arguments, drive, in_method, json};

@@ -7,7 +7,7 @@ use raft_kv_sdk::object::Outcome;
 use raft_kv_sdk::object::workflow::{StepError, Workflow};
 use raft_kv_sdk::{prelude::*, testing::TestObjects};
 
-#[object]
+#[object(workflows = 2)]
 pub struct Order {
     end: String,
 }

@@ -19,7 +19,7 @@ fn present<'a, D: serde::Deserializer<'a>>(from: D) -> Result<Option<Option<u8>>
     serde::Deserialize::deserialize(from).map(Some)
 }
 
-#[object(events = Terms, with(Clerk))]
+#[object(events = Terms, with(Clerk), workflows = 2)]
 pub struct Desk {
     cash: i64,
     terms: Terms,

@@ -15,7 +15,7 @@ use raft_kv_sdk::object::workflow::{Status, Winner, Workflow, all, race};
 use raft_kv_sdk::{prelude::*, testing::TestObjects};
 use serde_json::{Value, json};
 
-#[object(with(Order))]
+#[object(with(Order), workflows = 2)]
 pub struct Stock {
     #[object(default = 2)]
     left: i64,

@@ -15,7 +15,7 @@ import { Catches } from "./catches.js";
 import { type ObjectClass, addedClasses, constructed, mainClass } from "./classes.js";
 import { indexesOf, tableTypes } from "./indexes.js";
 import { CALLBACK, MessageSurvey } from "./messages.js";
-import { Fault, type Project, fault, isCode, reached, walk } from "./project.js";
+import { Fault, type Project, fault, isCode, reached, setting, walk } from "./project.js";
 import { Races } from "./races.js";
 import { Schemas, isRequired } from "./schemas.js";
 import { Signals } from "./signals.js";
@@ -27,8 +27,8 @@ const KEY_PARTS = ["string", "boolean", "int64", "uint32", "uuid", "date-time"];
 /** The names that the SDK gives its own errors, and that nodes and clients act on. */
 const RESERVED_ERRORS = ["invalid_argument", "unknown_method", "not_a_query"];
 const NO_RULES =
-  'package.json: warning: put "workflows": 2 under "raftkv", so that runs follow the current rules for bugs ' +
-  'and cancellations, or "workflows": 1 to keep the earlier rules';
+  'package.json: error: a project with workflows needs "workflows": 2 under "raftkv"; if its workflows were written ' +
+  'without that, first read "Code for the first rules" in docs/workflows.md';
 
 export class Describer {
   private readonly checker: ts.TypeChecker;
@@ -66,7 +66,7 @@ export class Describer {
     }
     const workflows = classes.flatMap((one) => this.workflows.of(one));
     if (workflows.length === 0) this.workflows.asyncs.forEach((node) => this.attempt(() => refuseAsync(node)));
-    else if (!this.project.rules) console.error(NO_RULES);
+    else if (setting("workflows") !== 2) this.faults.add(NO_RULES);
     for (const file of this.project.files())
       walk(file, (node) => this.attempt(() => this.workflows.checkChild(node, classes)));
     this.messages.isUsed ||= this.workflows.isUsed;
@@ -81,11 +81,9 @@ export class Describer {
       ...(added.length > 0 && { types: added.map((one) => this.objectType(one, (node) => has(one, node))) }),
       ...this.messages.summary(),
       ...(this.workflows.isUsed && { $workflows: true }),
-      ...(this.workflows.isUsed && this.project.rules === 2 && { $rules: 2 }),
       ...(this.visitors.isUsed && { $visitors: true }),
       $defs: this.schemas.definitions,
       $caller: this.hasCaller || this.visitors.hasMarks,
-      $strict: this.project.isStrict,
     };
     if (this.faults.size > 0) throw new Fault([...this.faults].join("\n"));
     for (const warning of warnings(this.project, classes)) console.error(warning);
@@ -138,7 +136,7 @@ export class Describer {
     const catches = new Catches(this.project, this.workflows.of(owner));
     for (const node of ofWorkflows) {
       this.attempt(() => races.check(node));
-      if (this.project.rules === 2) catches.check(node);
+      catches.check(node);
       this.attempt(() => this.workflows.checkInWorkflow(node));
       this.attempt(() => signals.noteAwaited(node));
     }
@@ -253,7 +251,8 @@ export class Describer {
     const isPublic = !isHidden && !ts.isPrivateIdentifier(node.name);
     const isNamed = this.timers.has(node) || member.getJsDocTags().some((tag) => tag.name === "timer");
     const timer = isNamed || this.isMarked(node, member.name, "timer", this.timers);
-    const isHandler = this.isMarked(node, member.name, "message") && this.messages.acceptsTag(node);
+    const isHandler = this.isMarked(node, member.name, "message");
+    this.messages.isUsed ||= isHandler;
     if (isPublic && !isHandler) this.messages.checkUntagged(node);
     const $answer = this.messages.answer(member, node, this.schemas);
     const marks = this.visitors.marks(node, isPublic && !isHandler);

@@ -37,9 +37,7 @@ export class Races {
     }
     for (const entry of entries) {
       const problem = this.lostSignal(entry);
-      if (!problem) continue;
-      if (this.project.rules === 2) fault(entry.node, `${problem}: write ${REMEDY}`);
-      warn(entry.node, `${problem}: put "workflows": 2 under "raftkv" in package.json, and write ${REMEDY}`);
+      if (problem) fault(entry.node, `${problem}: write ${REMEDY}`);
     }
   }
 

@@ -9,7 +9,6 @@ import { ENTRY, type Project, isCode, place, reached, walk } from "./project.js"
 
 const COLLECTIONS = ["Array", "Map", "Set"];
 const MUTATORS = ["add", "set", "delete", "clear", "push", "pop", "shift", "unshift", "splice"];
-const NOT_ENGLISH = 'follows en-US only with `"raftkv": { "strict": true }` in package.json';
 const ACRONYM = "to separate its words, write an acronym as in `HttpError`";
 const FORGOTTEN = "is reset after each call: keep a value that must last in a field or a table";
 
@@ -33,8 +32,6 @@ export function warnings(project: Project, classes: ObjectClass[]): string[] {
     const listed = node.arguments?.[0];
     if (listing && listed && isTable(project, listed))
       warn(node, `\`${callee}\` finds no rows in a table: use \`${listed.getText()}.${listing}()\``);
-    const localized = /\.(localeCompare|toLocale(Date|Time)?String)$/.exec(callee)?.[1];
-    if (localized && !node.arguments?.[1] && !project.isStrict) warn(node, `\`${localized}\` ${NOT_ENGLISH}`);
     if (/^Intl\.(?!DateTimeFormat)\w+$/.test(callee)) warn(node, `${callee}: ${NO_LOCALES}`);
   }
   for (const method of members.filter(ts.isMethodDeclaration)) {
@@ -71,8 +68,6 @@ export function notListed({ text }: ts.Identifier): string {
 
 /** The classes with commands that are no object type, and that the code does not use. */
 export function unlisted(project: Project, classes: ObjectClass[]): ts.Identifier[] {
-  // An export `types` that was left out has its own warning.
-  if (classes.length === 1 && !project.isStrict && project.exported("types")) return [];
   const names = project
     .files()
     .flatMap((file) => file.statements.filter(ts.isClassDeclaration))

@@ -94,13 +94,9 @@ export interface Description extends TypeDescription {
   /** Whether the bundle needs these parts of the library. The interface leaves them out. */
   $workflows?: true;
   $visitors?: true;
-  /** `raftkv.workflows` of `package.json`, if that is 2 and the plugin uses workflows. The interface leaves this out. */
-  $rules?: 2;
   /** The destinations that the source names literally. */
   endpoints?: string[];
   keyspaces?: string[];
-  /** `raftkv.strict` of `package.json`. The interface leaves this out. */
-  $strict: boolean;
 }
 
 /** The name by which callers know a class of errors. */

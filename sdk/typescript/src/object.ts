@@ -18,7 +18,7 @@ import { guardInitialValues, refuseRandomness } from "./initial.js";
 import { parse, stringify } from "./json.js";
 import type { Messages } from "./messages.js";
 import type { Options } from "./steps.js";
-import { LATE_WRITE, objectTo, warn } from "./strict.js";
+import { LATE_WRITE, warn } from "./strict.js";
 import { type Binding, Table, addTable, requireTable, storeEdits } from "./table.js";
 import type { Visitors } from "./visitors.js";
 import { keepShapes } from "./warm.js";
@@ -127,7 +127,7 @@ export class ObjectType {
       refuseChange: () => requireCommand("change a field"),
       refuseRandomness,
       refuseLateWrite: () => {
-        if (this.snapshot() !== this.deleted) objectTo(LATE_WRITE);
+        if (this.snapshot() !== this.deleted) throw new TypeError(LATE_WRITE);
       },
     });
   }
@@ -157,7 +157,7 @@ function parameter(name: string, check: Check, allowsUnknownMembers: boolean): C
     if (unknown[0] !== undefined) {
       const problem = `the argument "${name}" has the unknown member ${JSON.stringify(unknown[0].slice(0, 60))}`;
       if (allowsUnknownMembers) warn(problem);
-      else objectTo(problem, InvalidArgument);
+      else throw new InvalidArgument(problem);
     }
     return copy;
   };
@@ -177,7 +177,9 @@ function field(property: string, schema: Schema, checks: Checks): Field {
     write(value, startsUndefined) {
       if (value === undefined && tellsUndefinedFromNull) {
         if (startsUndefined) return "";
-        objectTo(`${what} has an initial value, so it can only store \`undefined\` as \`null\`: assign \`null\``);
+        throw new TypeError(
+          `${what} has an initial value, so it can only store \`undefined\` as \`null\`: assign \`null\``,
+        );
       }
       return (unknown.length > 0 ? "+" : "") + encode(check, value, what);
     },

@@ -10,7 +10,6 @@ use super::decision::Seen;
 use super::entry::{Ending, Kind};
 use super::journal::Resend;
 use super::replay::{Replay, Turn, attempt, bug, mismatch, reading, with};
-use super::rules;
 use crate::Failure;
 use crate::mail::Outcome;
 
@@ -172,7 +171,6 @@ impl Replay {
     fn settle(&mut self, step: usize, time_ms: u64, ending: Ending) -> Settled {
         let is_http = self.calls.remove(&step).is_some_and(|call| call.is_http);
         self.waits.remove(step);
-        self.has_failed |= !matches!(ending, Ending::Done(_));
         self.seen += 1;
         self.set_moment(time_ms);
         Settled { step, is_http, outcome: ending.into_outcome() }
@@ -250,9 +248,7 @@ impl Replay {
         let is_stoppable = |step: &usize| {
             let (call, trapped) = (&self.calls[step], turn.journal.turns.trapped.get(step));
             !call.is_shielded
-                && (call.stop.is_some()
-                    || (call.is_http && rules().is_second)
-                    || trapped == Some(&Resend::Waiting))
+                && (call.stop.is_some() || call.is_http || trapped == Some(&Resend::Waiting))
         };
         let under_way = self.calls.range(from..to.max(from)).map(|(step, _)| *step);
         let steps = Vec::from_iter(under_way.filter(is_stoppable).take(most));

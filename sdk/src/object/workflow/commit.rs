@@ -147,8 +147,7 @@ fn restart(
     (journal.summary, journal.signals) = (summary, signals);
     (journal.owes_cancel, journal.parent) = (owes_cancel, parent);
     let Turns { counts, timer_ms, .. } = turns;
-    let is_second = journal.turns.is_second;
-    journal.turns = Turns { counts, is_second, timer_ms, idle_restarts, ..Turns::default() };
+    journal.turns = Turns { counts, timer_ms, idle_restarts, ..Turns::new() };
     let Some(pages) = pages else { return Ok(()) };
     let home = pages.home;
     journal.pages = pages.for_restart();

@@ -11,8 +11,8 @@ use std::task::{Context, Poll, Wake, Waker};
 use super::choice::{self, Settled};
 use super::decision::End;
 use super::replay::{bug, mismatch, resumable};
+use super::runs;
 use super::steps::{Shield, shield};
-use super::{rules, runs};
 use crate::object::json::{self, Members, Writer};
 use crate::object::{Error, call, post::fail};
 use crate::object::{machine::Data, outcome::Outcome};
@@ -93,7 +93,7 @@ fn end(result: impl Outcome) -> Result<End, Failure> {
         Err(failure) => Error::from(failure),
     };
     let is_own = TASK.with_borrow(|task| task.step_error.as_ref() != Some(&error));
-    if rules().is_second && is_own && error.name() == "internal" {
+    if is_own && error.name() == "internal" {
         return Err(bug(error.message()));
     }
     Ok(End::Failed { name: error.name().to_owned(), message: error.message().to_owned() })

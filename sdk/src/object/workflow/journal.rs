@@ -110,7 +110,7 @@ pub(super) struct Turns {
     /// Since when it needs a turn.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) since_ms: u64,
-    /// Whether it began with `workflows: 2`.
+    /// False for a run that an older SDK began without `workflows: 2`.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) is_second: bool,
     /// Whether its turns are too much for a command.
@@ -135,6 +135,12 @@ pub(super) struct Turns {
     /// The steps whose method has trapped.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) trapped: BTreeMap<usize, Resend>,
+}
+
+impl Turns {
+    pub(super) fn new() -> Self {
+        Self { is_second: true, ..Self::default() }
+    }
 }
 
 /// How many inputs of any kind, signals and cancellations a run has had.
@@ -202,7 +208,7 @@ impl Journal {
             signals,
             owes_cancel,
             result,
-            turns: Turns { is_second: super::rules().is_second, ..Turns::default() },
+            turns: Turns::new(),
             pages,
             parent,
         }

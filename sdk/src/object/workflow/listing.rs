@@ -45,10 +45,7 @@ pub struct Run {
 
 impl Run {
     fn of(journal: &Journal) -> Self {
-        let mut summary = journal.summary.clone();
-        // A program for the first rules takes any error for the run's end.
-        summary.held.take_if(|_| !journal.turns.is_second);
-        let Summary { status, error, .. } = with_error(summary);
+        let Summary { status, error, .. } = with_error(journal.summary.clone());
         let result = (status == Status::Done).then(|| journal.result.clone().unwrap_or_default());
         Self { status, result, error }
     }
@@ -67,7 +64,7 @@ impl Run {
         Ok(self.result.as_ref().map(|result| parse(result.get().as_bytes())).transpose()?)
     }
 
-    /// The name and the message of the error that ended it. With `workflows = 2`, a held run has the error `held`.
+    /// The name and the message of the error that ended it. A held run has the error `held`.
     #[must_use]
     pub fn error(&self) -> Option<(&str, &str)> {
         self.error.as_ref().map(|Problem { name, message }| (&**name, &**message))

@@ -28,9 +28,9 @@ const ORDER_PAGE: usize = 32;
 const LONG_BYTES: usize = 1024;
 /// The steps and bytes beyond which a run spills. Each command reads its whole row.
 const SHORT: (usize, usize) = (32, 32 << 10);
-/// The same for a run that began without `workflows: 2`: all that an older SDK can take over.
+/// The same for a run that an older SDK began without `workflows: 2`: all that it can take over again.
 const SHORT_FOR_OLDER: (usize, usize) = (200, 512 << 10);
-pub(super) const SIGNALS_IN_ROW: usize = 100;
+const SIGNALS_IN_ROW: usize = 100;
 
 /// What a journal's pages have.
 #[derive(Default, Deserialize, Serialize)]

@@ -15,13 +15,12 @@ use super::entry::Entry;
 use super::journal::{Journal, MAX_VALUE_BYTES};
 use super::moment::{MOMENT, Moment};
 use super::pages::Reader;
-use super::rules;
 use super::runs::{Code, MAX_RESTARTS};
 use crate::object::{call, json::shown};
 use crate::{Failure, codes};
 
-/// The code of a fault that holds even a run which is only being started.
-pub(super) const BUG: u32 = codes::OBJECT + 500;
+/// The code of an exception that holds a run.
+const BUG: u32 = codes::OBJECT + 500;
 /// The most steps of a decision, and the fuel that a command needs for each. The same for bytes.
 const STEPS: (u64, u64) = (256, 100_000);
 const BYTES: (u64, u64) = (1 << 20, 50);
@@ -85,8 +84,6 @@ pub(super) struct Replay {
     /// How many blocks of each [`Shield`](super::steps::Shield) are running.
     pub(super) shields: [u32; 3],
     pub(super) ignores_cancel: bool,
-    /// Whether the function has seen a step fail.
-    pub(super) has_failed: bool,
     /// The first recorded step whose message this code would send otherwise.
     pub(super) edited: Option<String>,
     /// Where Rust code has last used `wf`.
@@ -128,7 +125,7 @@ impl Replay {
     pub(super) fn new(name: &str) -> Box<Self> {
         let (turn, resume, begun, seen, time_ms, backlog, backlog_bytes) = Default::default();
         let (calls, waits, alike, patches, asked_patches, shields) = Default::default();
-        let (ignores_cancel, has_failed, edited, place, end, fault) = Default::default();
+        let (ignores_cancel, edited, place, end, fault) = Default::default();
         Box::new(Self {
             name: name.to_owned(),
             turn,
@@ -146,7 +143,6 @@ impl Replay {
             asked_patches,
             shields,
             ignores_cancel,
-            has_failed,
             edited,
             place,
             end,
@@ -239,11 +235,9 @@ impl Replay {
     fn judge(&self, end: Option<End>) -> Result<Option<End>, Failure> {
         let Turn { journal, is_interrupted, .. } = self.turn();
         let is_waiting = *is_interrupted || !self.calls.is_empty() || !self.waits.is_empty();
-        let problem = "it awaits something that is no step of `wf`";
         let end = match end {
             None if is_waiting => return Ok(None),
-            None if rules().is_second => return Err(bug(problem)),
-            None => End::Failed { name: "stalled".to_owned(), message: problem.to_owned() },
+            None => return Err(bug("it awaits something that is no step of `wf`")),
             Some(end) => end,
         };
         let has_ended_before = journal.turns.is_cut && self.seen == journal.seen();

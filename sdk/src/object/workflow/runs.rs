@@ -9,10 +9,8 @@ use super::commit::{commit, raw};
 use super::decision::{Decision, End};
 use super::entry::{Ending, Kind};
 use super::journal::{CANCELLED, Journal, MAX_RUN_BYTES, MAX_VALUE_BYTES, Resend, Turns, cut};
-use super::pages::SIGNALS_IN_ROW;
-use super::rules;
 use super::store::{RETRY_MS, RunId, TIMER_PREFIX, recall_key};
-use super::turns::{advance, ask};
+use super::turns::{ask, take_at_once};
 use crate::mail::{Outcome, Refused};
 use crate::object::call::{self, Running};
 use crate::object::machine::{key_text, split};
@@ -24,10 +22,9 @@ use crate::{Context, Failure, QueryContext, Response, codes};
 const MAX_NAME_BYTES: usize = 256;
 /// Leaves room in the keys of all rows that a run will need.
 const MAX_KEY_BYTES: usize = 16 * 1024;
-/// With `workflows: 2`.
 const MAX_SIGNALS: usize = 10_000;
-/// One command may restart a run for each kept signal. Many more restarts are an endless loop.
-pub(super) const MAX_RESTARTS: usize = 2 * SIGNALS_IN_ROW;
+/// So many restarts in a row without a step are an endless loop.
+pub(super) const MAX_RESTARTS: usize = 200;
 /// The step in the token of a turn's letter.
 pub(crate) const TURN: usize = u32::MAX as usize;
 /// The node's code for a request that was recalled without an effect.
@@ -45,6 +42,8 @@ pub(super) enum Next {
     Turn,
     /// The same for one that a full queue may delay.
     TurnIfRoom,
+    /// The same in a step's callback, which the node calls again with `$aside` if it fails.
+    TurnAtOnce,
     Rest,
     /// It waits for an answer.
     Wait,
@@ -115,18 +114,14 @@ pub fn start(name: &str, workflow: &str, arguments: &str) -> Result<(), Failure>
 pub fn signal(name: &str, signal: &str, value: &str) -> Result<bool, Failure> {
     check_len("a signal's name", signal, MAX_NAME_BYTES)?;
     check_len("the JSON of a signal's value", value, MAX_VALUE_BYTES)?;
-    let (most, most_bytes) = match rules().is_second {
-        true => (MAX_SIGNALS, MAX_RUN_BYTES),
-        false => (SIGNALS_IN_ROW, MAX_VALUE_BYTES),
-    };
     change(name, |journal| {
         journal.signals.push((signal.to_owned(), value.to_owned()));
         journal.turns.counts.signals += 1;
         let (count, bytes) = journal.kept();
-        if count > most || bytes > most_bytes {
+        if count > MAX_SIGNALS || bytes > MAX_RUN_BYTES {
             let message = format!(
-                "the run {:?} keeps at most {most} signals of {most_bytes} bytes in all: try again \
-                 when it has taken some",
+                "the run {:?} keeps at most {MAX_SIGNALS} signals of {MAX_RUN_BYTES} bytes in all: \
+                 try again when it has taken some",
                 json::shown(name)
             );
             return Err(Error::named(ErrorKind::Exhausted, "too_many_signals", message).into());
@@ -169,13 +164,13 @@ fn defer(call: &Running<'_, '_>, run: RunId<'_>, journal: &mut Journal) -> Resul
     Ok(())
 }
 
-/// Advances the runs that a method has started, signalled or cancelled.
-pub(in crate::object) fn advance_due(call: &Running<'_, '_>, code: Code) -> Result<(), Failure> {
+/// Asks for the turns of the runs that a method has started, signalled or cancelled.
+pub(in crate::object) fn advance_due(call: &Running<'_, '_>) -> Result<(), Failure> {
     for name in &call.due_runs.take() {
         let run = RunId { object: call.object, name };
-        let journal = run.require(call.reader)?;
+        let mut journal = run.require(call.reader)?;
         let is_start = journal.turns.counts.inputs == 0;
-        let mut journal = advance(call.writer(), code, run, journal, is_start)?;
+        ask(call.writer(), run, &mut journal, is_start)?;
         run.save(call.writer(), &mut journal, None, false)?;
     }
     Ok(())
@@ -197,10 +192,14 @@ pub(super) fn on_event<O: Methods>(
     let listed = journal.summary.clone();
     Running::new::<O>((context, Some(context)), run.object, &listed.workflow).run(|| {
         let Some(next) = record(run, &mut journal)? else { return Ok(false) };
-        if matches!(next, Next::Turn | Next::TurnIfRoom) && journal.is_running() {
+        if !matches!(next, Next::Rest | Next::Wait) && journal.is_running() {
             journal.turns.counts.inputs += 1;
-            let is_new_work = matches!(next, Next::TurnIfRoom);
-            journal = advance(context, code_of::<O>(scope), run, journal, is_new_work)?;
+            match next {
+                Next::TurnAtOnce => {
+                    journal = take_at_once(context, code_of::<O>(scope), run, journal)?;
+                }
+                _ => ask(context, run, &mut journal, matches!(next, Next::TurnIfRoom))?,
+            }
         }
         run.save(context, &mut journal, Some(&listed), matches!(next, Next::Wait)).map(|()| true)
     })
@@ -276,10 +275,7 @@ fn on_answer(
             Ending::Cancelled
         }
         Outcome::Refused(refused)
-            if is_trap(&refused)
-                && entry.is_pending()
-                && journal.is_running()
-                && rules().is_second =>
+            if is_trap(&refused) && entry.is_pending() && journal.is_running() =>
         {
             let told = String::from_utf8_lossy(&refused.data);
             let error = entry.tried.as_ref().map_or(&*told, |(_, error)| error);
@@ -293,7 +289,9 @@ fn on_answer(
         outcome => outcome.into(),
     };
     let last_response = last_response.flatten().map(|response| response.encode());
-    Ok(journal.answer(run.writer(context), step, ending, last_response)?.then_some(Next::Turn))
+    Ok(journal
+        .answer(run.writer(context), step, ending, last_response)?
+        .then_some(Next::TurnAtOnce))
 }
 
 /// Whether a method had a fault, as the node reports it, and did not refuse.
@@ -332,8 +330,7 @@ fn on_decision(
     Ok(Some(Next::Rest))
 }
 
-/// Says whether the timer was that of a running run. `has_failed`: its last firing has, which was a fault of the
-/// function or took too much fuel.
+/// Says whether the timer was that of a running run. `has_failed`: its last firing has.
 pub(crate) fn on_timer<O: Methods>(
     scope: &'static Scope,
     context: &Context<'_>,

@@ -7,8 +7,8 @@ use super::decision::Letter;
 use super::entry::{Ending, Entry, Kind, fingerprint};
 use super::journal::{MAX_RUN_BYTES, MAX_STEPS, Resend};
 use super::replay::{Call, Replay, attempt, blame, mismatch, reading, try_with, with};
-use super::rules;
 use super::runs::Token;
+use super::source_hash;
 use crate::http::{Request, Response, terms::is_term};
 use crate::mail::{Destination, Message, Outcome};
 use crate::object::{call, json::shown, machine, pending::wire, post};
@@ -36,15 +36,11 @@ impl Replay {
 
     /// Whether a cancellation must leave the sleeps and signals alone.
     pub(super) fn shields_waits(&self) -> bool {
-        self.ignores_cancel
-            || self.has(Shield::Explicit)
-            || (self.has(Shield::Finally) && rules().is_second)
+        self.ignores_cancel || self.has(Shield::Explicit) || self.has(Shield::Finally)
     }
 
-    /// Under the first rules, a run may be compensating once any step has failed.
     fn shields_calls(&self) -> bool {
-        let is_undoing = if rules().is_second { self.has(Shield::Catch) } else { self.has_failed };
-        is_undoing || self.has(Shield::Finally) || self.shields_waits()
+        self.has(Shield::Catch) || self.shields_waits()
     }
 
     fn next_number(&self) -> usize {
@@ -70,7 +66,7 @@ impl Replay {
             self.edited.get_or_insert(what);
         } else if old.hash != new.hash {
             let what = format!("step {}, {}, now has other arguments", step + 1, old.describe());
-            if old.code == rules().code {
+            if old.code == source_hash() {
                 return Err(mismatch(what + NOT_DETERMINISTIC));
             }
             self.edited.get_or_insert(what);
@@ -145,7 +141,7 @@ impl Replay {
             Err(failure) => Err(Outcome::Refused(failure.into()).into()),
             Ok(()) => Ok(letter()),
         };
-        entry.code = rules().code;
+        entry.code = source_hash();
         match outcome {
             Ok(letter) => self.append(entry, Some(letter))?,
             Err(ending) => self.append(Entry { end: Some((0, ending)), ..entry }, None)?,

@@ -5,7 +5,7 @@ use raft_kv_sdk::object::workflow::{Winner, Workflow, race};
 use raft_kv_sdk::{prelude::*, testing::TestObjects};
 use serde_json::Value;
 
-#[object]
+#[object(workflows = 2)]
 pub struct Job {}
 
 #[methods]

@@ -4,7 +4,7 @@ use raft_kv_sdk::object::workflow::{Winner, Workflow, race};
 use raft_kv_sdk::{prelude::*, testing::TestObjects};
 use serde_json::{Value, json};
 
-#[object]
+#[object(workflows = 2)]
 pub struct Poll {}
 
 #[methods]

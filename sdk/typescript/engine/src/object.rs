@@ -200,8 +200,8 @@ impl Methods for Scripted {
         &program::object_type(of).methods
     }
 
-    fn __rules() -> sdk::workflow::Rules {
-        program::get().rules
+    fn __source() -> sdk::workflow::SourceHash {
+        program::get().source
     }
 
     fn __replay(workflow: &str, arguments: &str) -> Result<Option<sdk::workflow::End>, Failure> {

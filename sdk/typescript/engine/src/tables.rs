@@ -28,8 +28,6 @@ pub struct Table {
     declared: &'static program::Table,
     key: Codec,
     value: Codec,
-    /// Whether each read of a row gives the same object.
-    is_strict: bool,
     held: RefCell<Held>,
     /// Counts writes, so that a cursor can tell that its page is out of date.
     writes: Cell<u64>,
@@ -64,9 +62,10 @@ impl Table {
         self.key.decode(key.to_string().as_bytes(), Loss::Refused).map(Some)
     }
 
+    /// Each read of a row gives the same object.
     #[inline(always)]
     fn shared(&self, key: &[u8], scan: Scan) -> Option<Js> {
-        if self.is_strict { self.held.borrow_mut().value(key, scan) } else { None }
+        self.held.borrow_mut().value(key, scan)
     }
 
     /// Decodes a row that is not `shared`. `None` if the call has failed.
@@ -127,14 +126,13 @@ impl Table {
 }
 
 /// Adds the next table of the declaration.
-pub fn add([key, value, is_strict]: &[Js; 3]) -> Result {
+pub fn add([key, value]: &[Js; 2]) -> Result {
     let place = TABLES.with_borrow(Vec::len);
     let table = Table {
         place,
         declared: &program::get().tables[place],
         key: Codec::new(key.clone())?,
         value: Codec::new(value.clone())?,
-        is_strict: is_strict.is_truthy(),
         held: RefCell::default(),
         writes: Cell::new(0),
     };
@@ -188,16 +186,13 @@ pub fn count([table]: &[Js; 1]) -> Result {
     Ok(Js::number(count))
 }
 
-/// Stores the rows that the call has edited, if `may_store` agrees at the first.
-pub fn store_edits([table, may_store]: &[Js; 2]) -> Result {
-    let (table, mut next, mut has_agreed) = (Table::at(table), 0, false);
+/// Stores the rows that the call has edited. Before each, `check` throws if the call may not write.
+pub fn store_edits([table, check]: &[Js; 2]) -> Result {
+    let (table, mut next) = (Table::at(table), 0);
     loop {
         let Some(row) = table.held.borrow().next_touched(&mut next) else { break };
         if table.is_edited(&row.value, row.json())? {
-            if !has_agreed && !may_store.call(&[])?.is_truthy() {
-                break;
-            }
-            has_agreed = true;
+            check.call(&[])?;
             table.write(&TableKey::stored(row.key()), &row.value)?;
         }
     }

@@ -1,7 +1,6 @@
 /** Runs a workflow from its start, and settles its steps as the journal says. */
 
 import { type Check, checked, encode, plannedValue } from "../checks.js";
-import { errorName } from "../description.js";
 import { Refusal, failureOf } from "../errors.js";
 import { explain, places } from "../explain.js";
 import { natives } from "../globals/natives.js";
@@ -10,12 +9,11 @@ import { parse } from "../json.js";
 import type { Signature } from "../messages/draft.js";
 import { httpResponse } from "../messages/http.js";
 import { kvAnswer } from "../messages/kv.js";
-import { project } from "../strict.js";
 import { keepShapes } from "../warm.js";
 import { Cancelled, StepRefused, StepUnknown } from "./errors.js";
 import { type Settlement, runs } from "./natives.js";
-import { holdIfBug, isBug } from "./shields.js";
-import { endStrike, isStriking, passOn, strike } from "./strikes.js";
+import { holdIfBug } from "./shields.js";
+import { endStrike, passOn, strike } from "./strikes.js";
 import { Wait } from "./waits.js";
 
 export interface Definition extends Signature {
@@ -83,7 +81,7 @@ export class Replay {
     for (;;) {
       do if (!runs.drain()) this.end ??= this.failure(new Error("a microtask threw an exception"));
       while (!this.end && this.conditions.size > 0 && this.releaseOne());
-      const unhandled = project.isSecond || isStriking() ? runs.unhandled() : undefined;
+      const unhandled = runs.unhandled();
       endStrike(unhandled);
       unhandled?.forEach(holdIfBug);
       const next = this.end ? undefined : runs.next();
@@ -267,7 +265,7 @@ export class Replay {
   private failure(thrown: unknown): End {
     const failed = (name: string, message: string): End => ["failed", name.toWellFormed(), message.toWellFormed()];
     // Every entry of a `Promise.any` has failed.
-    if (project.isSecond && thrown instanceof AggregateError && thrown.errors.length > 0)
+    if (thrown instanceof AggregateError && thrown.errors.length > 0)
       return this.failure(thrown.errors.find((one) => one instanceof Cancelled) ?? thrown.errors[0]);
     if (thrown instanceof StepRefused) return failed(thrown.code, thrown.message);
     if (thrown instanceof StepUnknown) return failed("outcome_unknown", thrown.message);
@@ -276,11 +274,8 @@ export class Replay {
     // That of a validation library has a stack trace.
     if (refusal && !(thrown instanceof Refusal)) host.log(1, `run ${JSON.stringify(runs.name())} failed: ${explain(thrown)}`);
     if (refusal) return failed(refusal.slice(0, refusal.indexOf(":")), refusal.slice(refusal.indexOf(":") + 2));
-    const explained = explain(thrown);
     const isDeliberate = thrown instanceof Error && thrown.constructor === Error;
-    if (project.isSecond || isBug(thrown)) return ["bug", explained + (isDeliberate ? TO_FAIL : "")];
-    host.log(0, `key ${JSON.stringify(host.key())}, run ${JSON.stringify(runs.name())} failed: ${explained}`);
-    return failed((thrown instanceof Error && errorName(thrown.constructor.name)) || "error", explained);
+    return ["bug", explain(thrown) + (isDeliberate ? TO_FAIL : "")];
   }
 }
 

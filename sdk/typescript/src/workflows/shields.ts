@@ -5,18 +5,17 @@
 
 import { explain } from "../explain.js";
 import { running } from "../host.js";
-import { project } from "../strict.js";
 import { type Shield, runs } from "./natives.js";
 import { notice, then } from "./strikes.js";
 
-/** Whether an exception is a bug under any rules. */
-export function isBug(thrown: unknown): boolean {
+/** Whether an exception is a bug wherever it is thrown. */
+function isBug(thrown: unknown): boolean {
   return thrown instanceof TypeError || thrown instanceof ReferenceError;
 }
 
 /** Holds the run at once, if nothing has been stored that follows from this error. */
 export function holdIfBug(thrown: unknown): void {
-  if (running.isWorkflow && project.isSecond && isBug(thrown) && !runs.isReplaying()) runs.hold(explain(thrown));
+  if (running.isWorkflow && isBug(thrown) && !runs.isReplaying()) runs.hold(explain(thrown));
 }
 
 function enter(kind: Shield): void {

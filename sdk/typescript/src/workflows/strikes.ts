@@ -37,10 +37,6 @@ export function notice(): void {
   if (current) current.isNoticed = true;
 }
 
-export function isStriking(): boolean {
-  return current !== undefined;
-}
-
 /** Call it when all callbacks have run, with the new rejections that have no handler. */
 export function endStrike(unhandled: unknown[] | undefined): void {
   if (current && !current.isNoticed && (current.isLate || unhandled?.includes(current.error))) passOn(current.error);

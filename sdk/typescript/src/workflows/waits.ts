@@ -4,7 +4,6 @@
  */
 
 import { running } from "../host.js";
-import { project } from "../strict.js";
 import { runs } from "./natives.js";
 import { watch } from "./strikes.js";
 
@@ -58,7 +57,7 @@ for (const name of ["race", "any", "all", "allSettled"]) {
     const entries = [...given];
     const waits = entries.filter((entry) => entry instanceof Wait);
     const combined = combine.call(waits.length === 0 ? this : Combined, entries);
-    if (running.isWorkflow && project.isSecond && name !== "allSettled" && waits.length < entries.length)
+    if (running.isWorkflow && name !== "allSettled" && waits.length < entries.length)
       watch(
         entries.filter((entry) => !(entry instanceof Wait)),
         combined,
