@@ -210,7 +210,7 @@ fn the_spelling_of_a_type_does_not_matter() {
 
 macro_rules! notes {
     ($name:ident, $note:expr) => {
-        #[object(name = "notes")]
+        #[object(name = "notes", workflows = 2)]
         pub struct $name {}
 
         #[methods]
