@@ -258,7 +258,7 @@ fn the_template_passes_its_tests_and_compile_errors_point_at_their_lines() {
             r#"fn go(&mut self, cx: &Cx, n: u8) { cx.timer("t").after(seconds(1)).go(n); } pub fn total("#,
             "a timer cannot call this method",
         ),
-        ("#[object]", "#[object(layuot = 2)]", "the options are"),
+        ("#[object(workflows", "#[object(layuot", "the options are"),
     ] {
         fs::write(project.join("src/lib.rs"), source.replace(from, to)).unwrap();
         let line = 1 + source.lines().position(|line| line.contains(from)).unwrap();

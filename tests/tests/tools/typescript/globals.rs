@@ -26,13 +26,12 @@ const WARNINGS: [&str; 5] = [
     "`orders` is checked for its type, but not by the rules of `Order`",
 ];
 
-/// Relies on the globals of the level 3 release.
-const EARLIER_SOURCE: &str = "class Own { own = 1; }
+/// Declares a global of its own that the library has too.
+const POLYFILL: &str = "class Own { own = 1; }
     declare global { var URL: typeof Own; }
     globalThis.URL = Own;
     export default class Links {
-        own() { return [new URL().own, new Date(0).toLocaleDateString(), 'a'.localeCompare('B') > 0].join(); }
-        text() { return new TextDecoder().decode(new Uint8Array([255])); }
+        own() { return `own ${new URL().own}`; }
     }";
 
 #[test]
@@ -73,11 +72,9 @@ fn globals_behave_as_in_node_or_name_the_remedy() {
     assert!(log.contains("Assertion failed: ada has 5% left"), "{log}");
     assert_eq!(log.matches("by their code points").count(), 1, "{log}");
 
-    project.write(EARLIER_SOURCE);
-    project.edit("package.json", r#""strict": true,"#, "");
-    let said = String::from_utf8(project.tool("build").output().unwrap().stderr).unwrap();
-    assert!(said.contains("warning: `localeCompare` follows en-US only with"), "{said}");
-    fs::write(project.folder.join("commands.txt"), "own\ntext\n").unwrap();
+    project.write(POLYFILL);
+    stdout_of(&mut project.tool("build"));
+    fs::write(project.folder.join("commands.txt"), "own\n").unwrap();
     let said = stdout_of(&mut project.tool("test target/globals.wasm"));
-    assert!(said.contains("1,01/01/1970,true") && said.contains("not valid utf-8"), "{said}");
+    assert!(said.contains("own 1"), "{said}");
 }

@@ -79,19 +79,18 @@ impl Club {
     }
 }
 
-fn project(has_new_rules: bool) -> Project {
+fn project() -> Project {
     let project = Project::new("club");
     project.write(include_str!("held/club.ts"));
     fs::remove_dir_all(project.folder.join("tests")).unwrap();
-    let words =
-        if has_new_rules { "set raftkv.workflows=2 --json" } else { "delete raftkv.workflows" };
-    stdout_of(Command::new("npm").current_dir(&project.folder).arg("pkg").args(words.split(' ')));
     project
 }
 
 /// No timer fires on this node, so only a retry can move a held run.
-fn runs_are_held_by_a_bug_and_go_on(has_new_rules: bool) {
-    let project = project(has_new_rules);
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn a_bug_holds_runs_until_a_rollback_or_a_retry() {
+    let project = project();
     let mut club = Club(NodeOptions::new().shards(1).env(FAILPOINTS, without(&["wakes"])).start());
     let deploy = |club: &Club, words: &str| {
         project.tool(&format!("deploy --endpoints {} {words}", club.0.endpoint()))
@@ -153,18 +152,6 @@ fn runs_are_held_by_a_bug_and_go_on(has_new_rules: bool) {
 
 #[test]
 #[ignore = "needs other tools: make test-tools"]
-fn a_bug_holds_runs_until_a_rollback_or_a_retry() {
-    runs_are_held_by_a_bug_and_go_on(true);
-}
-
-#[test]
-#[ignore = "needs other tools: make test-tools"]
-fn a_bug_holds_runs_under_the_old_rules_too() {
-    runs_are_held_by_a_bug_and_go_on(false);
-}
-
-#[test]
-#[ignore = "needs other tools: make test-tools"]
 fn a_long_run_shows_its_turn_its_pages_and_the_attempts_of_a_step() {
     let is_up = Arc::new(AtomicBool::new(false));
     let answers = Arc::clone(&is_up);
@@ -173,7 +160,7 @@ fn a_long_run_shows_its_turn_its_pages_and_the_attempts_of_a_step() {
     });
     let node = NodeOptions::new().shards(1).arg("--endpoints-file").arg(api.file("api", ""));
     let mut club = Club(node.env(FAILPOINTS, without(&["messages"])).start());
-    stdout_of(&mut project(true).tool(&format!("deploy --endpoints {}", club.0.endpoint())));
+    stdout_of(&mut project().tool(&format!("deploy --endpoints {}", club.0.endpoint())));
     club.run("keyspace grant club --endpoint api");
     club.run("object call ada order");
     let turn = club.json("outbox list --sender ada --path run").remove(0);

@@ -1,4 +1,4 @@
-//! The build of workflows: the rule sets, the checks of races and catches, and the shields of clean-up code.
+//! The build of workflows: the settings, the checks of races and catches, and the shields of clean-up code.
 
 use std::{fs, process::Command};
 
@@ -12,15 +12,6 @@ const HEAD: &str = "import { Cancelled, type Cx, type Workflow } from 'raftkv-pl
     async function wrap<T>(promise: Promise<T>) { return await promise; }
     export default class Cart {";
 
-const ADDITIONS: &[(&str, &str)] = &[
-    ("static async a(wf: Workflow) { await wf.signal<1>('a', { timeout: 1 }); }", SETTING),
-    ("static async b(wf: Workflow) { wf.onSignal('b', () => 1); }", SETTING),
-    ("static async c(wf: Workflow) { await wf.until(() => true); }", SETTING),
-    ("static async d(wf: Workflow) { await wf.shield(() => wf.sleep(1)); }", SETTING),
-    ("static async e(wf: Workflow) { await wf.child('c', Cart.c); }", SETTING),
-];
-
-/// Errors under the second rule set, and warnings under the first.
 const RACES: &[(&str, &str)] = &[
     ("static async a(wf: Workflow) { await Promise.race([decision(wf), wf.sleep(1)]); }", TAKES),
     ("static async b(wf: Workflow) { const p = decision(wf); await Promise.any([p]); }", TAKES),
@@ -98,35 +89,29 @@ fn build(project: &Project) -> (Vec<String>, bool) {
     (remarks.map(str::to_owned).collect(), output.status.success())
 }
 
-fn class(cases: &[(&str, &str)]) -> String {
-    format!("{HEAD}\n{}\n}}", Vec::from_iter(cases.iter().map(|case| case.0)).join("\n"))
-}
-
 #[test]
 #[ignore = "needs other tools: make test-tools"]
-fn the_setting_chooses_the_members_of_a_workflow() {
+fn a_project_without_its_settings_fails_with_the_step_to_take() {
     let project = Project::new("shop");
-    assert_eq!(build(&project), (vec![], true));
-    project.write(&class(ADDITIONS));
+    let assert_refused = |part: &str| {
+        let (remarks, has_passed) = build(&project);
+        assert!(!has_passed && matches!(&remarks[..], [one] if one.contains(part)), "{remarks:?}");
+    };
+    project.edit("package.json", &format!("{SETTING}, "), "");
     assert_eq!(build(&project), (vec![], true));
     stdout_of(Command::new("node_modules/.bin/tsc").current_dir(&project.folder));
 
-    project.edit("package.json", SETTING, r#""workflows": "2""#);
-    let wrong =
-        r#"package.json: error: raftkv.workflows is "2": write 2, or 1 for the earlier rules"#;
-    assert_eq!(build(&project), (vec![wrong.to_owned()], false));
+    project.write(&format!("{HEAD} static async a(wf: Workflow) {{ await wf.sleep(1); }} }}"));
+    assert_refused(r#"needs "workflows": 2 under "raftkv""#);
+    project.npm("pkg set raftkv.workflows=1 --json");
+    assert_refused("Code for the first rules");
+    project.npm("pkg set raftkv.workflows=2");
+    assert_refused(r#"raftkv.workflows is "2": write 2"#);
 
-    project.edit("package.json", r#""workflows": "2""#, r#""workflows": 1"#);
-    project.assert_mistakes(HEAD, ADDITIONS);
-    project.write(&class(&[(
-        "static async a(wf: Workflow) { await wf.sleep(1).catch(() => 1); }",
-        "",
-    )]));
-    assert_eq!(build(&project), (vec![], true));
-
-    project.edit("package.json", r#""workflows": 1,"#, "");
-    let (remarks, has_passed) = build(&project);
-    assert!(has_passed && matches!(&remarks[..], [one] if one.contains(SETTING)), "{remarks:?}");
+    project.npm("pkg set raftkv.workflows=2 raftkv.strict=false --json");
+    assert_refused(r#"needs "raftkv": { "strict": true }"#);
+    project.npm("pkg delete raftkv");
+    assert_refused("Code that was not strict");
 }
 
 #[test]
@@ -135,14 +120,6 @@ fn the_build_names_code_that_would_lose_a_signal_or_a_cancellation() {
     let project = Project::new("shop");
     project.assert_mistakes(HEAD, RACES);
     project.assert_mistakes(HEAD, &[&RACES[..1], MISTAKES].concat());
-
-    project.edit("package.json", SETTING, r#""workflows": 1"#);
-    project.write(&class(RACES));
-    let (remarks, has_passed) = build(&project);
-    assert!(has_passed && remarks.len() == RACES.len(), "{remarks:?}");
-    for (remark, (_, part)) in remarks.iter().zip(RACES) {
-        assert!(remark.contains(part) && remark.contains("`wf.onSignal`"), "{remark}");
-    }
 }
 
 #[test]
