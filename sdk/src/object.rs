@@ -47,6 +47,8 @@ mod call;
 mod callback;
 mod cause;
 mod cx;
+#[cfg(feature = "decimal")]
+mod decimals;
 mod delete;
 mod describe;
 mod dynamic;
@@ -66,6 +68,7 @@ mod reply;
 mod rows;
 pub mod shipped;
 mod table;
+mod time_keys;
 mod times;
 mod to;
 mod unconverted;

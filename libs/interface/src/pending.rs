@@ -178,7 +178,7 @@ impl<'a> Numbers<'a> {
                     let [before, after] = [old, new].map(|of| {
                         of.fields.get(*name).or(of.tables.get(*name).map(|table| &table.value))
                     });
-                    before == after && after.is_some_and(|one| is_number(one["type"].as_str()))
+                    before == after && after.is_some_and(|one| is_number(one["type"].as_str(), one))
                 };
                 let names = new.converted_names(layout);
                 if new.pending.iter().any(converts)
@@ -320,8 +320,8 @@ fn finding(of: &Interface, place: &str) -> Finding {
     Finding::new(FindingKind::Numbers, text)
 }
 
-fn is_number(kind: Option<&str>) -> bool {
-    matches!(kind, Some("integer" | "number"))
+fn is_number(kind: Option<&str>, schema: &Value) -> bool {
+    matches!(kind, Some("integer" | "number")) || schema["format"] == "decimal"
 }
 
 impl Method {
@@ -339,7 +339,7 @@ impl Interface {
             let Some(schema) = waiting.pop() else { return false };
             for case in self.cases(schema) {
                 *visits += 1;
-                if case.kind.is_none() || is_number(case.kind) {
+                if case.kind.is_none() || is_number(case.kind, case.schema) {
                     return true;
                 }
                 for part in case.parts().filter(|part| seen.insert(std::ptr::from_ref(*part))) {

@@ -374,6 +374,7 @@ impl<'a> Fit<'a> {
             (Some("string"), Value::String(text)) => match schema["format"].as_str() {
                 Some("uuid") => begins_like(text, "00000000-0000-0000-0000-000000000000"),
                 Some("date-time") => begins_like(text, "0000-00-00T00:00:00"),
+                Some("decimal") => text.parse().is_ok_and(f64::is_finite),
                 _ => true,
             },
             (None, _)

@@ -183,5 +183,7 @@ pub(super) fn interface<O: Methods>() -> Value {
         interface[&list] = names;
     }
     interface["$defs"] = description.schemas.take_definitions(true).into();
+    #[cfg(feature = "decimal")]
+    super::decimals::describe(&mut interface);
     interface
 }

@@ -105,6 +105,8 @@ impl<'a> Members<'a> {
             Some(_) => invalid(format!("the argument {name:?} is wrong: {}", problem(&error))),
             None => invalid(format!("the argument {name:?} is missing")),
         })?;
+        #[cfg(feature = "decimal")]
+        super::decimals::check(name, given, || text(&read))?;
         arguments::check(name, given, &read).map(|()| read)
     }
 

@@ -127,7 +127,8 @@ pub trait ObjectEvent: Serialize + JsonSchema {}
 /// A type that can be stored or passed.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be stored or passed as JSON",
-    note = "add `#[stored]` to a type of your own, and use owned types such as `String`"
+    note = "add `#[stored]` to a type of your own, and use owned types such as `String`",
+    note = "for `rust_decimal::Decimal` or a time of jiff, add the feature `decimal` or `jiff` to raft-kv-sdk in Cargo.toml"
 )]
 pub trait Data: Serialize + DeserializeOwned + JsonSchema {}
 
@@ -137,7 +138,8 @@ impl<T: Serialize + DeserializeOwned + JsonSchema> Data for T {}
 /// A field of an object.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be a field of an object",
-    note = "add `#[stored]` to a type of your own; a `Table` must be a field by itself"
+    note = "add `#[stored]` to a type of your own; a `Table` must be a field by itself",
+    note = "for `rust_decimal::Decimal` or a time of jiff, add the feature `decimal` or `jiff` to raft-kv-sdk in Cargo.toml"
 )]
 pub trait Field: Sized {
     /// Takes the field from the stored ones, if it is there.

@@ -17,7 +17,7 @@ const PAGE_BYTES: usize = 64 * 1024;
 
 /// A sorted map in an object. A call pays only for the rows that it touches.
 ///
-/// Keys are strings, integers, `bool`, `Uuid`, `DateTime<Utc>`, or tuples of those. Values are stored as JSON.
+/// Keys are strings, integers, `bool`, `Uuid`, times, dates, decimals, or tuples of those. Values are stored as JSON.
 /// If a row cannot be read or written, the function returns nothing, and the call fails when its method ends.
 /// A [`TableIndex`](super::TableIndex) gives its rows in another order.
 pub struct Table<K, V> {
@@ -344,19 +344,5 @@ impl Key for uuid::Uuid {
 
     fn decode_key(bytes: &mut &[u8]) -> Option<Self> {
         Key::decode_key(bytes).map(Self::from_bytes)
-    }
-}
-
-impl KeyBytes for chrono::DateTime<chrono::Utc> {
-    fn encode_key(&self, bytes: &mut Vec<u8>) {
-        (self.timestamp(), self.timestamp_subsec_nanos()).encode_key(bytes);
-    }
-}
-
-impl Key for chrono::DateTime<chrono::Utc> {
-    type First = Self;
-
-    fn decode_key(bytes: &mut &[u8]) -> Option<Self> {
-        Key::decode_key(bytes).and_then(|(seconds, nanos)| Self::from_timestamp(seconds, nanos))
     }
 }

@@ -10,6 +10,7 @@ mod host;
 mod indexes;
 mod layouts;
 mod messages;
+mod money;
 mod objects;
 mod pending;
 mod requests;
