@@ -75,3 +75,19 @@ fn has_rounding_decimal(schema: &Value) -> bool {
         _ => false,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::has_rounding_decimal;
+
+    #[test]
+    fn a_decimal_that_takes_numbers_is_found_at_any_depth() {
+        let within = |schema| json!({ "methods": [{ "arguments": [{ "schema": schema }] }] });
+        let rounding = json!({ "type": ["string", "number", "null"], "pattern": "^-?\\d+$" });
+        assert!(has_rounding_decimal(&within(rounding)));
+        assert!(!has_rounding_decimal(&within(json!({ "type": "string", "format": "decimal" }))));
+        assert!(!has_rounding_decimal(&within(json!({ "type": ["string", "number"] }))));
+    }
+}

@@ -157,6 +157,17 @@ fn a_run_takes_each_step_once_and_is_kept_for_a_week() -> Result {
 }
 
 #[test]
+fn an_early_answer_needs_no_commit_for_its_turn() -> Result {
+    let mut shop = Shop::new();
+    shop.on_keyspace("counts", |_| Ok(b"5".into()));
+    order(&mut shop).count_after(0)?;
+    let before = shop.log_index();
+    shop.deliver()?;
+    assert_eq!((shop.log_index() - before, &run(&mut shop)["result"]), (1, &json!(5)));
+    Ok(())
+}
+
+#[test]
 fn each_kind_of_failure_reaches_the_compensation() -> Result {
     for (path, error) in [
         ("/402", "http_error"),
@@ -235,14 +246,12 @@ fn a_deleted_run_leaves_nothing_to_its_successor() -> Result {
 }
 
 #[test]
-fn a_full_outbox_delays_a_step_and_is_no_refusal() -> Result {
+fn a_step_passes_a_full_outbox() -> Result {
     let mut shop = Shop::new();
     shop.at("tea").flood()?;
-    assert_eq!(order(&mut shop).count_after(0).unwrap_err().name(), "outbox_full");
-    order(&mut shop).count_after(1)?;
-    assert!(shop.run_for(seconds(1)).unwrap_err().message().contains("outbox_full"));
+    order(&mut shop).count_after(0)?;
     shop.on_keyspace("counts", |_| Ok(b"5".into()));
-    shop.run_for(minutes(1))?;
+    shop.deliver()?;
     assert_eq!(run(&mut shop)["result"], 5);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Bugs and cancellations under `workflows = 2`.
+//! Bugs and cancellations.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
