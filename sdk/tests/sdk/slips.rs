@@ -247,5 +247,7 @@ fn a_step_that_was_sent_with_a_null_still_replays() {
     let mut notes = notes.switch_to::<rebuilt::Notes>().unwrap();
     notes.deliver().unwrap();
     assert_eq!(notes.of::<rebuilt::Notes>().run("a", "run").unwrap()["status"], "done");
-    assert!(notes.at("b").begin().unwrap_err().message().contains("`Some(None)`"));
+    notes.at("b").begin().unwrap();
+    let error = &notes.of::<rebuilt::Notes>().run("b", "run").unwrap()["error"];
+    assert!(error["name"] == "held" && error.to_string().contains("`Some(None)`"), "{error}");
 }

@@ -216,6 +216,8 @@ fn a_cancellation_does_not_cut_a_compensation_short() -> Result {
     let due_ms = run(&mut shop)["steps"][4]["due_ms"].as_u64().unwrap();
     shop.set_time_ms(due_ms);
     shop.wake()?;
+    // The kit takes the run's turn after a command.
+    shop.at("tea").add(0)?;
     assert!(order(&mut shop).stop()?);
     assert_eq!(ending(&mut shop), json!(["failed", "precondition", [2, 2]]));
     Ok(())

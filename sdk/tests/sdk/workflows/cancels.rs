@@ -1,6 +1,5 @@
 //! Cancellations that meet a time-out, a restart, or a run that goes on.
 
-use raft_kv_sdk::http::Response;
 use raft_kv_sdk::object::workflow::{Winner, Workflow, race};
 use raft_kv_sdk::{prelude::*, testing::TestObjects};
 use serde_json::Value;
@@ -21,7 +20,7 @@ impl Job {
 
     #[workflow]
     async fn charge(wf: Workflow) -> bool {
-        let charge = wf.http("payments").post("/", &());
+        let charge = wf.keyspace("payments").send("k", "charge");
         matches!(race(charge, wf.sleep(seconds(30))).await, Winner::First(Ok(_)))
     }
 
@@ -48,7 +47,7 @@ fn cancel(jobs: &mut TestObjects<Job>, name: &str) -> Result<Value> {
 #[test]
 fn a_cancellation_does_not_win_a_race_against_a_call_under_way() -> Result {
     let mut jobs = begun();
-    jobs.on_http("payments", |_| Response::new(200));
+    jobs.on_keyspace("payments", |_| Ok(Vec::new()));
     assert_eq!(cancel(&mut jobs, "charge")?["result"], true);
     Ok(())
 }
