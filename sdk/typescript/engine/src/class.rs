@@ -95,7 +95,7 @@ pub fn serve([served]: &[Js; 1]) -> Result {
     let binding = |one: Js| {
         Ok(Binding {
             property: property(&one)?,
-            edits: [one.member("place")?, one.member("mayStore")?],
+            edits: [one.member("place")?, one.member("checkEdit")?],
             binding: one,
         })
     };
