@@ -57,6 +57,10 @@ pub trait Object: Sized {
     fn __indexes(_of: &str) -> &'static [IndexDefinition] {
         &[]
     }
+    #[doc(hidden)]
+    fn __layout() -> u32 {
+        const { Self::LAYOUT.number }
+    }
     /// Its steps' conversions of work under way.
     #[doc(hidden)]
     fn __pending() -> Option<Declare> {

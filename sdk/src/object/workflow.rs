@@ -37,6 +37,7 @@
 //! The function can be replayed from its start at any time, so it must depend only on its arguments and on
 //! [`Workflow`]. `docs/workflows.md` is the manual.
 
+pub(super) mod bugs;
 mod children;
 mod choice;
 mod commit;
@@ -46,11 +47,14 @@ mod entry;
 mod executor;
 mod futures;
 mod handle;
+mod holds;
 mod journal;
 mod listing;
 pub(super) mod moment;
+mod names;
 mod pages;
 mod replay;
+pub(super) mod resume;
 pub(crate) mod runs;
 mod steps;
 pub(crate) mod store;
@@ -114,6 +118,7 @@ pub mod __private {
     pub use super::handle::{Awaited, Child, HasWorkflows};
     pub use super::listing::{Run, state};
     pub use super::moment::{fill_random, is_replaying};
+    pub use super::names::forget;
     pub use super::replay::{blame, bug, fault, mismatch, resumable};
     pub use super::runs::{cancel, signal, start};
     pub use super::steps::{

@@ -235,7 +235,7 @@ impl<'a, O: Methods> TestType<'a, O> {
         Ok(())
     }
 
-    /// Has a held run try again now, as an operator does. `false` if it has ended.
+    /// Retries a held run or resumes a failed one, as an operator does. `false` if it is done or cancelled.
     pub fn retry(self, key: &str, name: &str) -> Result<bool> {
         let command =
             format!("$retry{}{} {}", self.dot(), self.scope.name, json!({ "name": name }));

@@ -5,6 +5,7 @@ mod children;
 mod held;
 mod long;
 mod programs;
+mod resumes;
 mod signals;
 mod upgrades;
 
@@ -169,12 +170,9 @@ fn an_early_answer_needs_no_commit_for_its_turn() -> Result {
 
 #[test]
 fn each_kind_of_failure_reaches_the_compensation() -> Result {
-    for (path, error) in [
-        ("/402", "http_error"),
-        ("/302", "outcome_unknown"),
-        ("/..", "invalid_request"),
-        ("/200", "precondition"),
-    ] {
+    for (path, error) in
+        [("/402", "http_error"), ("/302", "outcome_unknown"), ("/200", "precondition")]
+    {
         let mut shop = placed(path);
         shop.run_for(days(3))?;
         assert_eq!(ending(&mut shop), json!(["failed", error, [2, 2]]));

@@ -8,15 +8,15 @@
 import type { SourceMapSegment } from "@jridgewell/sourcemap-codec";
 import ts from "typescript";
 
+import { announceBugs, isBugSite } from "./bugs.js";
 import { walk } from "./project.js";
-import { isAsync, isAwait, jumpsWithin, runsItself } from "./syntax.js";
+import { isAsync, isAwait, runsItself } from "./syntax.js";
 
 export type Origin = "author" | "package" | "library";
 
 type Insert = (position: number, text: string) => void;
 
 const KINDS = { catch: 0, finally: 1 };
-const PASS_ON = " catch (e) { __raftkv.passing(e); throw e; }";
 
 /** Gives the new code, and moves the columns in `mappings` to match. */
 export function withShields(code: string, mappings: SourceMapSegment[][], origins: Origin[]): string {
@@ -29,9 +29,9 @@ export function withShields(code: string, mappings: SourceMapSegment[][], origin
   const insertions: { position: number; text: string }[] = [];
   const insert: Insert = (position, text) => insertions.push({ position, text });
   walk(file, (node) => {
+    // A package cannot know whether its caller handles an error.
+    if (isBugSite(node) && originOf(node) === "author") announceBugs(node, insert);
     if (ts.isTryStatement(node) && isAsync(ts.findAncestor(node, ts.isFunctionLike)) && originOf(node) !== "library") {
-      // A package cannot know whether its caller handles an error.
-      if (originOf(node) === "author" && !isHandledAround(node)) announceErrors(node, insert);
       if (node.catchClause) shield(node.catchClause.block, KINDS.catch, insert);
       if (node.finallyBlock) shield(node.finallyBlock, KINDS.finally, insert);
     }
@@ -53,46 +53,6 @@ function shield(block: ts.Block, kind: number, insert: Insert): void {
   if (!runsItself(block).some((node) => isAwait(node) || ts.isCallExpression(node))) return;
   insert(block.getStart() + 1, ` __raftkv.enter(${String(kind)}); try {`);
   insert(block.end - 1, `} finally { __raftkv.leave(${String(kind)}); } `);
-}
-
-/** Reports an error that is sure to leave the statement, so that a bug holds the run before anything is undone. */
-function announceErrors(node: ts.TryStatement, insert: Insert): void {
-  const { tryBlock, catchClause: clause, finallyBlock } = node;
-  const last = clause?.block.statements.at(-1);
-  if (clause && last && isRethrow(last, clause)) {
-    const { statements } = clause.block;
-    const rest = statements.slice(statements.findLastIndex((one) => mayLeave(one, clause)) + 1);
-    if (rest[0] && rest.flatMap(runsItself).some(isAwait))
-      insert(rest[0].getStart(), `__raftkv.passing(${last.expression.getText()}); `);
-  }
-  if (finallyBlock && runsItself(finallyBlock).some(isAwait) && !mayLeave(finallyBlock)) {
-    insert(node.getStart(), clause ? "try { try { " : "try { ");
-    insert((clause ?? tryBlock).end, `${clause ? " }" : ""}${PASS_ON} }`);
-  }
-}
-
-function isRethrow(node: ts.Node, clause: ts.CatchClause): node is ts.ThrowStatement {
-  const caught = clause.variableDeclaration?.name.getText();
-  return ts.isThrowStatement(node) && ts.isIdentifier(node.expression) && node.expression.text === caught;
-}
-
-/** Whether code may end its block in another way than with the error that entered it. */
-function mayLeave(code: ts.Node, clause?: ts.CatchClause): boolean {
-  return runsItself(code).some((node) => {
-    if (ts.isThrowStatement(node)) return clause !== undefined && !isRethrow(node, clause);
-    return ts.isBreakOrContinueStatement(node) ? !jumpsWithin(node, code) : ts.isReturnStatement(node);
-  });
-}
-
-/** Whether a `catch` around the statement, in the same function, may take a `TypeError` for good. */
-function isHandledAround(statement: ts.Node): boolean {
-  const found = ts.findAncestor(statement, (node) => {
-    if (ts.isFunctionLike(node)) return "quit";
-    const clause = ts.isTryStatement(node.parent) && node.parent.tryBlock === node && node.parent.catchClause;
-    if (!clause) return false;
-    return !runsItself(clause).some((one) => isRethrow(one, clause)) || /\bTypeError\b/.test(clause.getText());
-  });
-  return found !== undefined;
 }
 
 /** The second argument of `then`, unless it is plainly no function. */

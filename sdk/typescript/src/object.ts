@@ -53,7 +53,7 @@ export interface Served {
   tablePrototype: object;
   running: typeof running;
   requireTable: typeof requireTable;
-  refusal: typeof refusal;
+  refusal: (thrown: unknown, errors: string[]) => string[];
   snapshot: (field: unknown) => string;
   guard: (object: Instance, unstored: string[], drawn: number) => string[];
   refuseChange: () => void;
@@ -121,7 +121,7 @@ export class ObjectType {
       tablePrototype: Table.prototype,
       running,
       requireTable,
-      refusal,
+      refusal: refusal.bind(undefined, messages?.isHandling),
       snapshot: (value) => stringify([value]),
       guard: guardInitialValues.bind(undefined, type),
       refuseChange: () => requireCommand("change a field"),
@@ -187,9 +187,9 @@ function field(property: string, schema: Schema, checks: Checks): Field {
 }
 
 /** A failure's code and message. Other exceptions end the call as a panic does, unless stored data was unreadable. */
-function refusal(thrown: unknown, errors: string[]): string[] {
+function refusal(isMessage: (() => boolean) | undefined, thrown: unknown, errors: string[]): string[] {
   abandonJobs();
-  const failure = failureOf(thrown, errors);
+  const failure = failureOf(thrown, errors, isMessage);
   if (!failure && running.unreadable === undefined) throw thrown;
   return failure ?? [];
 }

@@ -168,7 +168,7 @@ class TestObjects<T> {
     if (force) this.keyspace.outbox.recall(this.typeName, key, name);
   }
 
-  /** Has a held run try again now, as an operator does. Gives `false` if it has ended. */
+  /** Retries a held run or resumes a failed one, as an operator does. Gives `false` if it is done or cancelled. */
   async retry(key: string, name: string): Promise<boolean> {
     const call = { key, method: this.ofType("$retry"), arguments: JSON.stringify({ name }) };
     return (await this.keyspace.run({ call })) as boolean;

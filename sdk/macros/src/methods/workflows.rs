@@ -167,7 +167,7 @@ fn signal(input: ParseStream<'_>) -> syn::Result<(LitStr, bool)> {
     Ok((name, !["bool", "String", "()"].contains(&&*quote!(#kind).to_string())))
 }
 
-/// `cx.start`, `cx.signal` and `cx.cancel`.
+/// `cx.start`, `cx.signal`, `cx.cancel` and `cx.forget`.
 pub(super) fn starter(
     object: &Type,
     ident: &Ident,
@@ -218,6 +218,11 @@ pub(super) fn starter(
             /// Asks the run to stop. `false` if it has ended.
             fn cancel(&self, run: &str) -> bool {
                 #private::workflow::in_method(#private::workflow::cancel(run))
+            }
+
+            /// Removes an ended run, so that its name can be started again. `false` if it is running or unknown.
+            fn forget(&self, run: &str) -> bool {
+                #private::workflow::in_method(#private::workflow::forget(run))
             }
         }
 

@@ -171,6 +171,7 @@ impl Replay {
     fn settle(&mut self, step: usize, time_ms: u64, ending: Ending) -> Settled {
         let is_http = self.calls.remove(&step).is_some_and(|call| call.is_http);
         self.waits.remove(step);
+        self.note_failure(&ending);
         self.seen += 1;
         self.set_moment(time_ms);
         Settled { step, is_http, outcome: ending.into_outcome() }

@@ -6,6 +6,7 @@ use super::children;
 use super::decision::{Decision, End, Letter, Seen};
 use super::entry::{Ending, Kind};
 use super::journal::{Journal, MAX_RUN_BYTES, MAX_STEPS, Resend, Status, Turns};
+use super::resume::Resume;
 use super::store::{RunId, recall_key};
 use super::sweep;
 use crate::mail::{Message, flags};
@@ -71,7 +72,11 @@ pub(super) fn commit(
         Some(End::Restart(arguments)) => {
             return restart(context, run, journal, arguments).map(|()| true);
         }
-        Some(End::Failed { name, message }) => journal.fail(context.time_ms(), &name, &message),
+        Some(End::Failed { name, message }) => {
+            let resume = Resume::new(decision.resume_from);
+            journal.resume = (!journal.summary.cancelling).then_some(resume);
+            journal.fail(context.time_ms(), &name, &message);
+        }
         Some(End::Done(result)) => {
             journal.result = Some(raw("the JSON of its result", result)?);
             journal.end(context.time_ms(), Status::Done);

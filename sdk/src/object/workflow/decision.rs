@@ -70,6 +70,8 @@ pub(super) struct Decision {
     /// Whether the run needs another turn, even without a new input.
     pub(super) has_more: bool,
     pub(super) end: Option<End>,
+    /// The position in the order from which the run would be resumed after a failure.
+    pub(super) resume_from: usize,
 }
 
 impl Decision {

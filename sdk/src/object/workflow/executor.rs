@@ -66,6 +66,10 @@ fn poll<R: Outcome>(
     loop {
         while woken.0.swap(false, Ordering::Relaxed) {
             let polled = future.as_mut().poll(&mut Context::from_waker(&waker));
+            let checked = super::bugs::check_errors();
+            if polled.is_pending() {
+                checked?;
+            }
             if let Some(arguments) = TASK.with_borrow_mut(|task| task.restart.take()) {
                 return Ok(Some(End::Restart(arguments)));
             }

@@ -6,7 +6,7 @@
 //!
 //! A short run is one row, which a module of an older SDK can take over. A long one has [pages](super::pages).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -14,6 +14,7 @@ use serde_json::value::RawValue;
 use super::children::Parent;
 use super::entry::{Ending, Entry, Kind};
 use super::pages::Pages;
+use super::resume::Resume;
 use super::store::parse;
 use crate::object::json::{self, shown};
 use crate::{Failure, QueryContext, entropy};
@@ -57,6 +58,9 @@ pub(super) struct Summary {
     /// Why it cannot go on. An older SDK would keep that in `error` after the run's end.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) held: Option<String>,
+    /// Why one of its children cannot go on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) held_child: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ended_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -87,6 +91,12 @@ pub(super) struct Journal {
     pub(super) pages: Option<Pages>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) parent: Option<Parent>,
+    /// The parent that has been told of its end.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) former_parent: Option<Parent>,
+    /// Set if it has failed, and can be resumed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) resume: Option<Resume>,
 }
 
 /// The state of a run between turns. An older SDK drops it, and leaves a run that has seen all of its outcomes.
@@ -132,7 +142,13 @@ pub(super) struct Turns {
     pub(super) timer_ms: Option<u64>,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) strike: Strike,
-    /// The steps whose method has trapped.
+    /// The steps whose children have said that they are held.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) held_children: BTreeSet<usize>,
+    /// The steps whose children have failed, and are resumed rather than started.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) resumed_children: BTreeSet<usize>,
+    /// The steps to send again: their method has trapped, or their run was resumed.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) trapped: BTreeMap<usize, Resend>,
 }
@@ -140,6 +156,11 @@ pub(super) struct Turns {
 impl Turns {
     pub(super) fn new() -> Self {
         Self { is_second: true, ..Self::default() }
+    }
+
+    /// No instance of the runner has it, even if the runner counts its own.
+    pub(super) fn fresh_nonce(&self) -> u64 {
+        self.nonce.wrapping_add(0x9e37_79b9_7f4a_7c15)
     }
 }
 
@@ -193,6 +214,7 @@ impl Journal {
             cancelling: false,
             started_ms: now_ms,
             held: None,
+            held_child: None,
             ended_ms: None,
             error: None,
         };
@@ -211,6 +233,8 @@ impl Journal {
             turns: Turns::new(),
             pages,
             parent,
+            former_parent: None,
+            resume: None,
         }
     }
 
@@ -289,6 +313,10 @@ impl Journal {
         let summary = &mut self.summary;
         (summary.status, summary.ended_ms, summary.cancelling) = (status, Some(now_ms), false);
         summary.held = None;
+        if self.resume.is_some() {
+            (self.turns.is_asked, self.turns.timer_ms) = (false, None);
+            return;
+        }
         self.signals.clear();
         let Turns { counts, is_second, .. } = self.turns;
         self.turns = Turns { counts, is_second, ..Turns::default() };

@@ -99,7 +99,8 @@ pub(crate) fn summary(journal: &[u8]) -> Result<impl Serialize, Failure> {
 }
 
 fn with_error(mut summary: Summary) -> Summary {
-    let held = summary.held.take().map(|message| Problem { name: HELD.to_owned(), message });
+    let held = summary.held.take().or(summary.held_child.take());
+    let held = held.map(|message| Problem { name: HELD.to_owned(), message });
     Summary { error: summary.error.or(held), ..summary }
 }
 

@@ -164,6 +164,29 @@ impl Journal {
         Ok((number * ORDER_PAGE, parse(&require(at.0, &self.page(at.1, ORDER, number))?)?))
     }
 
+    /// Moves the order from this position on into the row, and gives the position's place there.
+    pub(super) fn unpage_order(
+        &mut self,
+        at: Reader<'_, '_>,
+        position: usize,
+    ) -> Result<usize, Failure> {
+        let (ordered, mut order) = (self.paged(|pages| pages.ordered), Vec::new());
+        let first = ordered.min(position - position % ORDER_PAGE);
+        for start in (first..ordered).step_by(ORDER_PAGE) {
+            order.extend(self.order_at(at, start)?.1);
+        }
+        self.order.splice(..0, order);
+        self.pages.iter_mut().for_each(|pages| pages.ordered = first);
+        Ok(position - first)
+    }
+
+    /// Removes the last step, which has no outcome. The next step replaces its page.
+    pub(super) fn pop_step(&mut self) {
+        if self.steps.pop().is_none() {
+            self.pages.iter_mut().for_each(|pages| pages.steps -= 1);
+        }
+    }
+
     /// Changes a step that exists, unless `change` returns `false`. Returns that answer.
     pub(super) fn change(
         &mut self,

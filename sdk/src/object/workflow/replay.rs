@@ -84,6 +84,8 @@ pub(super) struct Replay {
     /// How many blocks of each [`Shield`](super::steps::Shield) are running.
     pub(super) shields: [u32; 3],
     pub(super) ignores_cancel: bool,
+    /// The steps that it had begun when it saw a failure, and the position of the first failure since then.
+    pub(super) first_failure: Option<(usize, usize)>,
     /// The first recorded step whose message this code would send otherwise.
     pub(super) edited: Option<String>,
     /// Where Rust code has last used `wf`.
@@ -143,6 +145,7 @@ impl Replay {
             asked_patches,
             shields,
             ignores_cancel,
+            first_failure: None,
             edited,
             place,
             end,
@@ -281,6 +284,7 @@ impl Replay {
             (decision.released, decision.end) = (take(&mut self.waits.released), self.end.take());
         }
         decision.has_more |= decision.is_cut;
+        decision.resume_from = self.resume_from();
         (decision.due_ms, decision.is_calling) = (self.waits.next_ms(), !self.calls.is_empty());
         decision
     }

@@ -4,13 +4,17 @@
 
 use serde::Deserialize;
 
+use super::bugs::is_trap;
 use super::children::tell_parent;
 use super::commit::{commit, raw};
 use super::decision::{Decision, End};
 use super::entry::{Ending, Kind};
-use super::journal::{CANCELLED, Journal, MAX_RUN_BYTES, MAX_VALUE_BYTES, Resend, Turns, cut};
+use super::journal::{
+    CANCELLED, Journal, MAX_RUN_BYTES, MAX_VALUE_BYTES, Resend, Status, Turns, cut,
+};
 use super::store::{RETRY_MS, RunId, TIMER_PREFIX, recall_key};
 use super::turns::{ask, take_at_once};
+use super::{holds, resume};
 use crate::mail::{Outcome, Refused};
 use crate::object::call::{self, Running};
 use crate::object::machine::{key_text, split};
@@ -91,7 +95,8 @@ pub(super) fn new_journal(
     check_len("the key of an object with runs", run.object.key, MAX_KEY_BYTES)?;
     if context.contains(&run.row()?) {
         let message = format!(
-            "{} has a run {:?} already, which is kept for 7 days after its end: choose another name",
+            "{} has a run {:?} already, which is kept for 7 days after its end: choose another \
+             name, or free that of an ended run with `cx.forget`",
             run.object,
             json::shown(run.name)
         );
@@ -201,6 +206,7 @@ pub(super) fn on_event<O: Methods>(
                 _ => ask(context, run, &mut journal, matches!(next, Next::TurnIfRoom))?,
             }
         }
+        holds::share(context, run, &mut journal, &listed)?;
         run.save(context, &mut journal, Some(&listed), matches!(next, Next::Wait)).map(|()| true)
     })
 }
@@ -221,7 +227,7 @@ pub(crate) fn on_callback<O: Methods>(
     let text = |prefix| command.strip_prefix(prefix).map(String::from_utf8_lossy);
     let mut may_be_recalled = token.step != TURN && text(TRIED).is_none();
     on_event::<O>(context, run, |run, journal| {
-        may_be_recalled &= journal.turns.counts.cancels > 0;
+        may_be_recalled &= journal.turns.counts.cancels > 0 || journal.id != token.id;
         let (was_held, aside) = (journal.summary.held.is_some(), text(ASIDE));
         let next = match text(TRIED) {
             _ if journal.id != token.id => None,
@@ -294,11 +300,6 @@ fn on_answer(
         .then_some(Next::TurnAtOnce))
 }
 
-/// Whether a method had a fault, as the node reports it, and did not refuse.
-fn is_trap(Refused { code, data }: &Refused) -> bool {
-    *code == codes::UNREADABLE || (*code == codes::OBJECT + 500 && data.starts_with(b"internal: "))
-}
-
 /// `failure` is that of a first attempt to store the decision.
 fn on_decision(
     context: &Context<'_>,
@@ -321,6 +322,10 @@ fn on_decision(
                 ask(context, run, journal, false)?;
             }
             return Ok(Some(next));
+        }
+        (_, Outcome::Refused(_)) if journal.drop_trapped_steps() => {
+            journal.turns.is_asked = false;
+            return Ok(Some(Next::Turn));
         }
         (_, Outcome::Refused(refused)) => refused.failure().message,
         (_, Outcome::Unknown(_)) => "an operator dropped the letter for its turn".to_owned(),
@@ -434,7 +439,7 @@ fn operate<O: Methods>(
         name: String,
         #[serde(default)]
         force: bool,
-        /// A run that is gone is no error.
+        /// The node retries held runs: one that is gone is no error, and one that has failed stays so.
         #[serde(default)]
         quiet: bool,
     }
@@ -445,6 +450,9 @@ fn operate<O: Methods>(
     let run = RunId { object: Address { scope, key: key_text(&key)? }, name: &name };
     let mut is_held = false;
     let was_running = on_event::<O>(context, (scope, &name), |run, journal| {
+        if is_retry && !quiet && journal.summary.status == Status::Failed {
+            return resume::for_operator(context, run, journal).map(|()| Some(Next::Turn));
+        }
         if !journal.is_running() {
             return Ok(None);
         }

@@ -6,11 +6,11 @@ use super::children::{self, Child};
 use super::decision::Letter;
 use super::entry::{Ending, Entry, Kind, fingerprint};
 use super::journal::{MAX_RUN_BYTES, MAX_STEPS, Resend};
-use super::replay::{Call, Replay, attempt, blame, mismatch, reading, try_with, with};
+use super::replay::{Call, Replay, attempt, blame, bug, mismatch, reading, try_with, with};
 use super::runs::Token;
 use super::source_hash;
 use crate::http::{Request, Response, terms::is_term};
-use crate::mail::{Destination, Message, Outcome};
+use crate::mail::{Destination, Message};
 use crate::object::{call, json::shown, machine, pending::wire, post};
 use crate::{Failure, codes};
 
@@ -138,7 +138,13 @@ impl Replay {
         let fits = |token: &[u8], from: &[u8]| message.with_sender(from).with_token(token).check();
         let outcome = match check().and_then(|()| self.with_token(step, fits)) {
             _ if turn.decision.owes_cancel && !is_shielded => Err(Ending::Cancelled),
-            Err(failure) => Err(Outcome::Refused(failure.into()).into()),
+            Err(failure) => {
+                let (step, what) = (step + 1, entry.describe());
+                return Err(bug(format!(
+                    "step {step}, {what}, cannot be sent: {}",
+                    failure.message
+                )));
+            }
             Ok(()) => Ok(letter()),
         };
         entry.code = source_hash();
@@ -241,7 +247,10 @@ pub fn child(key: &str, name: &str, start: &[u8]) -> usize {
         let of = workflow.split_once('.').map_or("", |(of, _)| of);
         let parent = |token: &[u8], _: &[u8]| String::from_utf8_lossy(token).into_owned();
         let child = Child::new(of, name, replay.with_token(replay.next_number(), parent));
-        let payload = [&child.message(children::START)?, start].concat();
+        let is_resumed =
+            replay.turn().journal.turns.resumed_children.contains(&replay.next_number());
+        let order = if is_resumed { children::AGAIN } else { children::START };
+        let payload = [&child.message(order)?, start].concat();
         let message = Message::new(Destination::Own, key.as_bytes(), &payload);
         let step = replay.send(entry, message, &|| Ok(()))?;
         let parts = [key.into(), child.message(children::STOP)?, Vec::new()];

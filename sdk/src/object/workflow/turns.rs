@@ -59,8 +59,7 @@ pub(super) fn take_at_once(
 ) -> Result<Journal, Failure> {
     let is_short = journal.step_count() <= FEW_STEPS && !journal.is_long();
     if is_short && !journal.turns.is_aside && !journal.needs_turn() {
-        // No instance of the runner has the new nonce, even if the runner counts its own.
-        let nonce = journal.turns.nonce.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let nonce = journal.turns.fresh_nonce();
         let mut replay = Replay::new(run.name);
         replay.begin_turn(journal, nonce, false);
         let (mut replay, decided) = replay.run(code, usize::MAX);

@@ -175,6 +175,10 @@ impl Object for Scripted {
         &program::object_type(of).indexes
     }
 
+    fn __layout() -> u32 {
+        program::get().layout.__number()
+    }
+
     fn __pending() -> Option<sdk::Declare> {
         crate::steps::pending()
     }

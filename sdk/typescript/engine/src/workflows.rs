@@ -90,6 +90,7 @@ pub fn functions(ctx: Ctx<'_>) -> Result<Object<'_>> {
             answered(workflow::signal(&name, &signal, &json))
         },
         "cancel" => |name: String| answered(workflow::cancel(&name)),
+        "forget" => |name: String| answered(workflow::forget(&name)),
         "state" => |name: String| answered(workflow::state(&name)),
         "call" => |keyspace: Option<String>, key: Data, payload: Data| {
             let to = keyspace.as_deref().map_or(Destination::Own, Destination::Keyspace);

@@ -20,6 +20,7 @@ interface Runs {
   start(name: string, workflow: string, values: string): Answered;
   signal(name: string, signal: string, value: string): Answered;
   cancel(name: string): Answered;
+  forget(name: string): Answered;
   state(name: string): Answered;
 
   /** These six give the step's number, which is -1 after a fault. */

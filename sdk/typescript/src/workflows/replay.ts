@@ -1,7 +1,7 @@
 /** Runs a workflow from its start, and settles its steps as the journal says. */
 
 import { type Check, checked, encode, plannedValue } from "../checks.js";
-import { Refusal, failureOf } from "../errors.js";
+import { failureOf } from "../errors.js";
 import { explain, places } from "../explain.js";
 import { natives } from "../globals/natives.js";
 import { host, running } from "../host.js";
@@ -10,9 +10,10 @@ import type { Signature } from "../messages/draft.js";
 import { httpResponse } from "../messages/http.js";
 import { kvAnswer } from "../messages/kv.js";
 import { keepShapes } from "../warm.js";
+import { causeOf, holdIfBug, isBug } from "./bugs.js";
 import { Cancelled, StepRefused, StepUnknown } from "./errors.js";
 import { type Settlement, runs } from "./natives.js";
-import { holdIfBug } from "./shields.js";
+import "./shields.js";
 import { endStrike, passOn, strike } from "./strikes.js";
 import { Wait } from "./waits.js";
 
@@ -53,8 +54,6 @@ function keepResolvers(resolve: Pending["resolve"], reject: Pending["reject"]): 
   resolvers.reject = reject;
 }
 
-const TO_FAIL = "; to fail the run instead, throw a refusal such as `Conflict`";
-
 export class Replay {
   /** The arguments of a restart, which takes place when the workflow returns. */
   restart: string | undefined;
@@ -83,7 +82,7 @@ export class Replay {
       while (!this.end && this.conditions.size > 0 && this.releaseOne());
       const unhandled = runs.unhandled();
       endStrike(unhandled);
-      unhandled?.forEach(holdIfBug);
+      unhandled?.forEach((thrown) => holdIfBug(thrown));
       const next = this.end ? undefined : runs.next();
       if (!next) break;
       const step = this.pending.get(next[0]);
@@ -266,16 +265,15 @@ export class Replay {
     const failed = (name: string, message: string): End => ["failed", name.toWellFormed(), message.toWellFormed()];
     // Every entry of a `Promise.any` has failed.
     if (thrown instanceof AggregateError && thrown.errors.length > 0)
-      return this.failure(thrown.errors.find((one) => one instanceof Cancelled) ?? thrown.errors[0]);
+      return this.failure(
+        thrown.errors.find(isBug) ?? thrown.errors.find((one) => one instanceof Cancelled) ?? thrown.errors[0],
+      );
     if (thrown instanceof StepRefused) return failed(thrown.code, thrown.message);
     if (thrown instanceof StepUnknown) return failed("outcome_unknown", thrown.message);
     if (thrown instanceof Cancelled) return failed("cancelled", thrown.message);
-    const refusal = failureOf(thrown, this.definition.errors)?.[1];
-    // That of a validation library has a stack trace.
-    if (refusal && !(thrown instanceof Refusal)) host.log(1, `run ${JSON.stringify(runs.name())} failed: ${explain(thrown)}`);
+    const refusal = isBug(thrown) ? undefined : failureOf(thrown, this.definition.errors)?.[1];
     if (refusal) return failed(refusal.slice(0, refusal.indexOf(":")), refusal.slice(refusal.indexOf(":") + 2));
-    const isDeliberate = thrown instanceof Error && thrown.constructor === Error;
-    return ["bug", explain(thrown) + (isDeliberate ? TO_FAIL : "")];
+    return ["bug", causeOf(thrown)];
   }
 }
 

@@ -3,20 +3,9 @@
  * `finally` blocks. Nothing here may delay a callback: stored runs depend on their order.
  */
 
-import { explain } from "../explain.js";
 import { running } from "../host.js";
 import { type Shield, runs } from "./natives.js";
 import { notice, then } from "./strikes.js";
-
-/** Whether an exception is a bug wherever it is thrown. */
-function isBug(thrown: unknown): boolean {
-  return thrown instanceof TypeError || thrown instanceof ReferenceError;
-}
-
-/** Holds the run at once, if nothing has been stored that follows from this error. */
-export function holdIfBug(thrown: unknown): void {
-  if (running.isWorkflow && isBug(thrown) && !runs.isReplaying()) runs.hold(explain(thrown));
-}
 
 function enter(kind: Shield): void {
   notice();
@@ -43,7 +32,6 @@ function shielded(kind: Shield, callback: unknown): unknown {
 const value = {
   enter,
   leave: (kind: Shield) => runs.shield(kind, false),
-  passing: holdIfBug,
   catching: (callback: unknown) => shielded(0, callback),
 };
 Object.defineProperty(globalThis, "__raftkv", { value });

@@ -118,4 +118,6 @@ export interface RunControl {
   signal(name: string, signal: string, value?: unknown): boolean;
   /** Has the run's waits or its next step reject with `Cancelled`. False if the run has ended. */
   cancel(name: string): boolean;
+  /** Removes an ended run, so that its name can be started again. False if the run is running or unknown. */
+  forget(name: string): boolean;
 }
