@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{Aborted, Emitted, TestHost, transaction};
+use super::{Aborted, Emitted, Sent, TestHost, transaction};
 use crate::Failure;
 use crate::mail::Destination;
 use crate::object::__private::{Data, Kind, Scope, Writer};
@@ -120,6 +120,11 @@ impl<O: Methods> TestObjects<O> {
     /// [`TestHost::deliver`], with the first new dead letter's error.
     pub fn deliver(&mut self) -> Result {
         Ok(self.0.deliver()?)
+    }
+
+    /// [`TestHost::deliver_only`], with the first new dead letter's error.
+    pub fn deliver_only(&mut self, matches: impl FnMut(&Sent) -> bool) -> Result {
+        Ok(self.0.deliver_only(matches)?)
     }
 
     /// Lets time pass, fires the timers that become due, and delivers messages.

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod agenda;
+mod agreement;
 mod caller;
 mod config;
 mod gradual;

@@ -15,6 +15,7 @@ use super::journal::{
 use super::store::{RETRY_MS, RunId, TIMER_PREFIX, recall_key};
 use super::turns::{ask, take_at_once};
 use super::{holds, resume};
+use crate::http::RECALLED;
 use crate::mail::{Outcome, Refused};
 use crate::object::call::{self, Running};
 use crate::object::machine::{key_text, split};
@@ -31,8 +32,6 @@ const MAX_SIGNALS: usize = 10_000;
 pub(super) const MAX_RESTARTS: usize = 200;
 /// The step in the token of a turn's letter.
 pub(crate) const TURN: usize = u32::MAX as usize;
-/// The node's code for a request that was recalled without an effect.
-pub(crate) const RECALLED: u32 = codes::OBJECT + 499;
 /// The commands that a node gives a step's callback: its attempts beforehand, and the error after a failure.
 const TRIED: &[u8] = b"$tried ";
 const ASIDE: &[u8] = b"$aside ";
