@@ -232,6 +232,7 @@ impl Node {
         let mut bootstrap =
             Bootstrap { zone: zone.as_deref(), plugin: plugin.as_ref(), until, plugins: None };
         founding::settle(&config, &mut bootstrap, &mut folder, &listener).await?;
+        config.auth.keep_issuers().map_err(NodeError::Config)?;
         let identity = folder.identity().cloned().expect("the folder was settled");
         let storage = Arc::new(Storage::open(&config.data_dir.join("state"), config.storage)?);
         let folders = disks.open_snapshots();

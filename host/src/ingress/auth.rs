@@ -54,6 +54,8 @@ pub struct Auth {
     pub web_file: Option<PathBuf>,
     /// The optional file that stands in for `web_file`, and why it needs users, if it does.
     default_web_file: Option<(PathBuf, Option<&'static str>)>,
+    /// The node's record of the issuers that its web file has named.
+    issuers_file: Option<PathBuf>,
     users: Arc<Users>,
     web: Option<Arc<Web>>,
     audit: Arc<AuditLog>,
@@ -83,6 +85,16 @@ impl Auth {
         self.default_web_file = Some((path, exposure));
     }
 
+    /// Names the record of issuers. It is only read until [`Auth::keep_issuers`].
+    pub(crate) fn set_issuers_file(&mut self, path: PathBuf) {
+        self.issuers_file = Some(path);
+    }
+
+    /// Begins to write the record of issuers, once the node holds its data folder.
+    pub(crate) fn keep_issuers(&self) -> Result<(), String> {
+        self.web.as_ref().map_or(Ok(()), |web| web.keep_ids())
+    }
+
     /// Opens the files, and follows their changes until the last clone is dropped.
     pub(crate) fn open(&mut self, setup: AuthSetup) -> Result<(), String> {
         counters::register();
@@ -95,7 +107,8 @@ impl Auth {
             users.insist();
         }
         self.users = Arc::clone(&users);
-        self.web = self.named_web_file(move || users.insist()).map(WebFile::follow).transpose()?;
+        let web_file = self.named_web_file(move || users.insist());
+        self.web = web_file.map(|file| file.follow(self.issuers_file.clone())).transpose()?;
         let audit = AuditLog::open(self.audit_file.as_deref());
         self.audit = Arc::new(audit.map_err(|error| format!("--audit-file: {error}"))?);
         self.is_open = true;
@@ -104,7 +117,8 @@ impl Auth {
 
     /// Reads the web file, if there is one, and the files that it names.
     pub(crate) fn check_web_file(&self, has_users: bool) -> Result<(), String> {
-        self.named_web_file(move || has_users).map_or(Ok(()), WebFile::check)
+        let web_file = self.named_web_file(move || has_users);
+        web_file.map_or(Ok(()), |file| file.check(self.issuers_file.clone()))
     }
 
     fn named_web_file(&self, has_users: impl Fn() -> bool + Send + 'static) -> Option<WebFile> {

@@ -9,6 +9,7 @@
 mod cors;
 mod crypto;
 mod file;
+mod ids;
 mod inventory;
 mod keys;
 mod reload;
@@ -26,6 +27,7 @@ use std::{
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
+use parking_lot::Mutex;
 use raft_kv_proto::keyspace::{DEFAULT_KEYSPACE, KEYSPACE_METADATA};
 use raft_kv_service::{Caller, EndUser, Entries, ServiceError};
 use raft_kv_users::Role;
@@ -38,6 +40,7 @@ use super::{
     limits::throttle::{Charge, EndUsers},
     refusal::{Reason, Refusal},
 };
+use ids::IdPrefixes;
 use token::Issuer;
 
 pub(super) use cors::Cors;
@@ -59,6 +62,7 @@ pub(super) struct Web {
     entries: ArcSwapOption<Entries>,
     /// Rises after each change of the file or of an issuer's keys.
     generation: Arc<AtomicU64>,
+    ids: Mutex<IdPrefixes>,
 }
 
 /// By the names of keyspaces.
@@ -75,6 +79,10 @@ struct Site {
 }
 
 impl Web {
+    pub(super) fn keep_ids(&self) -> Result<(), String> {
+        self.ids.lock().keep()
+    }
+
     pub(super) fn has_file(&self) -> bool {
         self.entries.load().is_some()
     }

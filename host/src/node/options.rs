@@ -33,6 +33,7 @@ impl From<NodeConfig> for NodeOptions {
     fn from(mut config: NodeConfig) -> Self {
         let exposure = checks::web_exposure(&config);
         config.auth.default_to_web_file(config.data_dir.join(WEB_FILE), exposure);
+        config.auth.set_issuers_file(config.data_dir.join("issuers.json"));
         let workflow_cache_bytes = super::Resources::detect().workflow_cache_bytes();
         Self {
             config,

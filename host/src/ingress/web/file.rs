@@ -124,17 +124,21 @@ impl Reader<'_> {
         let section = Section::of(value, SITE_KEYS)?;
         let origins = each(section.get("origins"), |origin| self.origin(origin))?;
         let mut issuers: Vec<Issuer> = Vec::new();
-        for value in items(section.get("issuers")) {
+        let listed = items(section.get("issuers"));
+        for &value in &listed {
             let issuer = self.issuer(value)?;
             if issuers.iter().any(|earlier| earlier.name == issuer.name) {
                 return Err(at(value, "this issuer is repeated: audience and secret can be lists"));
             }
             issuers.push(issuer);
         }
-        if issuers.iter().all(|issuer| !issuer.id_prefix.is_empty())
-            && let Some(first) = issuers.first_mut().filter(|first| !first.has_own_prefix)
+        if let Some(place) = issuers.iter().position(|issuer| !issuer.has_own_prefix)
+            && issuers.len() > 1
         {
-            first.id_prefix.clear();
+            let rule = "each of several issuers requires id-prefix, or their users would share ids: \
+                        \"\" keeps the ids that plugins have stored, and any other issuer needs a \
+                        text of its own, such as \"partner#\"";
+            return Err(at(listed[place], rule));
         }
         if issuers.is_empty() && !origins.is_empty() {
             return Err(at(value, "pages need tokens: add a table [[keyspaces.NAME.issuers]]"));
@@ -200,7 +204,7 @@ impl Reader<'_> {
         let name = text(section.required("issuer")?)?;
         let own_prefix = section.get("id-prefix").map(string).transpose()?;
         Ok(Issuer {
-            id_prefix: own_prefix.map_or_else(|| format!("{name}#"), str::to_owned),
+            id_prefix: own_prefix.unwrap_or_default().to_owned(),
             has_own_prefix: own_prefix.is_some(),
             name,
             audiences: each(Some(section.required("audience")?), text)?,

@@ -9,7 +9,7 @@ use std::{
 use prometheus::{IntCounter, IntGauge, register_int_counter, register_int_gauge};
 use tokio::{runtime::Handle, task::JoinSet};
 
-use super::{Sites, Web, crypto, file, inventory, token::Issuer};
+use super::{Sites, Web, crypto, file, ids::IdPrefixes, inventory, token::Issuer};
 use crate::ingress::{Cause, Followed, Follower};
 
 static STALE: LazyLock<IntGauge> = LazyLock::new(|| {
@@ -51,13 +51,14 @@ impl WebFile {
         WebFile { is_optional: true, exposure, ..self }
     }
 
-    pub(in crate::ingress) fn check(mut self) -> Result<(), String> {
-        self.read().map(drop)
+    pub(in crate::ingress) fn check(mut self, ids: Option<PathBuf>) -> Result<(), String> {
+        self.read()?.map_or(Ok(()), |sites| IdPrefixes::read(ids)?.admit(&sites))
     }
 
-    /// Reads the file, and follows it until the result is dropped.
-    pub(in crate::ingress) fn follow(self) -> Result<Arc<Web>, String> {
-        let (web, mut follower) = (Arc::default(), Follower::new(self.paths.clone()));
+    /// Reads the file, and follows it until the result is dropped. `ids` is the node's record of issuers.
+    pub(in crate::ingress) fn follow(self, ids: Option<PathBuf>) -> Result<Arc<Web>, String> {
+        let web = Arc::new(Web { ids: IdPrefixes::read(ids)?.into(), ..Web::default() });
+        let mut follower = Follower::new(self.paths.clone());
         follower.skip_current();
         let mut reload = Reload {
             file: self,
@@ -97,7 +98,7 @@ struct Reload {
 impl Reload {
     fn install(&mut self, web: &Web) -> Result<(), String> {
         let (sites, earlier) = (self.file.read()?, web.sites.load_full());
-        sites.as_ref().map_or(Ok(()), |sites| check_ids_stay(&earlier, sites))?;
+        sites.as_ref().map_or(Ok(()), |sites| web.ids.lock().admit(sites))?;
         let entries = sites.as_ref().map(inventory::entries).map(Arc::new);
         let was_absent = std::mem::replace(&mut self.is_absent, sites.is_none());
         let sites = sites.inspect(|_| crypto::install()).unwrap_or_default();
@@ -122,33 +123,6 @@ impl Reload {
         }
         Ok(())
     }
-}
-
-/// Refuses an edit that moves ids between issuers only because their order has changed.
-fn check_ids_stay(earlier: &Sites, sites: &Sites) -> Result<(), String> {
-    for (keyspace, site) in sites {
-        let before = earlier.get(keyspace).map_or(&[][..], |site| &site.issuers);
-        for issuer in site.issuers.iter().filter(|issuer| !issuer.has_own_prefix) {
-            let same = before.iter().find(|one| one.name == issuer.name);
-            let owner = before.iter().find(|one| one.id_prefix == issuer.id_prefix);
-            if let Some(Issuer { name: owner, .. }) = owner.filter(|_| same.is_none()) {
-                return Err(format!(
-                    "the web file would give issuer {:?} the ids of the end users of {owner:?} in \
-                     keyspace {keyspace}: set its id-prefix, to \"\" if it has the same users",
-                    issuer.name
-                ));
-            }
-            if let Some(Issuer { name, id_prefix, .. }) =
-                same.filter(|same| same.id_prefix != issuer.id_prefix)
-            {
-                return Err(format!(
-                    "the web file would change the ids of the end users of issuer {name:?} in keyspace \
-                     {keyspace}: add id-prefix = {id_prefix:?} to that issuer"
-                ));
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Keycloak puts the audience `account` into the tokens of all clients of a realm.

@@ -25,7 +25,7 @@ pub(super) struct Issuer {
     pub(super) name: String,
     /// An end user's id is this and its subject. An id belongs to the issuer with the longest prefix of it.
     pub(super) id_prefix: String,
-    /// Whether the file states the prefix. If not, it depends on the issuer's place.
+    /// Whether the file states the prefix. Only a sole issuer may leave it out, and then has none.
     pub(super) has_own_prefix: bool,
     pub(super) audiences: Vec<String>,
     /// The first of these claims that a token has names its audience.

@@ -64,23 +64,44 @@ fn a_method_gets_the_identity_of_a_valid_token_and_no_other_token_passes() {
 #[test]
 fn end_users_of_two_issuers_never_share_an_id() {
     const OTHER: &str = "https://other.example";
-    let site = Site::start(WebFile::open_to("default", ""));
-    let first = fs::read_to_string(site.file.path()).unwrap().replace("[keyspaces.default]", "");
-    let (second, stranger) = (first.replace(ISSUER, OTHER), ada_with("iss", json!(OTHER)));
-    let id = |token: &str| mirrored(&site.call(token, SAY, &[], "")).1["user"]["id"].take();
-    fs::write(site.file.path(), format!("{first}{second}")).unwrap();
-    site.wait_for_status(&stranger, 200);
-    let of_stranger = format!("{OTHER}#ada");
-    assert_eq!([id(&token("ada", 600)), id(&stranger)], ["ada", &of_stranger]);
-    assert_refused(&site.call(&token(&of_stranger, 600), SAY, &[], ""), 401, "another issuer");
+    let mut site = Site::start(WebFile::open_to("default", ""));
+    let path = site.file.path();
+    let first = fs::read_to_string(&path).unwrap().replace("[keyspaces.default]", "");
+    let (second, third) = (first.replace(ISSUER, OTHER), first.replace(ISSUER, "https://third"));
+    let stated = [format!("{first}id-prefix = ''"), format!("{second}id-prefix = 'other#'")];
+    let (ada, stranger) = (token("ada", 600), ada_with("iss", json!(OTHER)));
+    let id = |site: &Site, token: &str| {
+        site.wait_for_status(token, 200);
+        mirrored(&site.call(token, SAY, &[], "")).1["user"]["id"].take()
+    };
+    fs::write(&path, stated.concat()).unwrap();
+    assert_eq!([id(&site, &ada), id(&site, &stranger)], ["ada", "other#ada"]);
+    assert_refused(&site.call(&token("other#ada", 600), SAY, &[], ""), 401, "another issuer");
 
-    fs::write(site.file.path(), first.replace(ISSUER, "https://third.example")).unwrap();
-    wait_for("the refusal", PATIENCE, || site.node.stderr().find("would give issuer"));
-    fs::write(site.file.path(), &second).unwrap();
-    wait_for("the refusal", PATIENCE, || site.node.stderr().find("would change the ids"));
-    fs::write(site.file.path(), format!("{second}id-prefix = '{OTHER}#'")).unwrap();
-    site.wait_for_status(&token("ada", 600), 401);
-    assert_eq!(id(&stranger), of_stranger);
+    let refused = [
+        (format!("{second}{first}"), "requires id-prefix"),
+        (second, "would change the ids"),
+        (third, "would give issuer"),
+    ];
+    for (text, words) in &refused {
+        fs::write(&path, text).unwrap();
+        wait_for("the refusal", PATIENCE, || site.node.stderr().find(words));
+    }
+    site.node.kill();
+    for (text, words) in &refused {
+        fs::write(&path, text).unwrap();
+        let mut start = Command::new(binary("raft-kv"));
+        start.args(["--print-config", "--web-file"]).arg(&path);
+        let output = start.arg("--data-dir").arg(site.node.data_dir()).output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && said.contains(words), "{words}: {said}");
+    }
+    fs::write(&path, format!("{}{}", stated[1], stated[0])).unwrap();
+    site.node.restart();
+    assert_eq!([id(&site, &ada), id(&site, &stranger)], ["ada", "other#ada"]);
+    fs::write(&path, &stated[1]).unwrap();
+    site.wait_for_status(&ada, 401);
+    assert_eq!(id(&site, &stranger), "other#ada");
 }
 
 #[test]

@@ -80,6 +80,10 @@ impl Keyspace {
                 }
             }
         }
+        // A sole issuer keeps the ids that it has in production, although another is added here.
+        if let [only] = &mut self.issuers[..] {
+            only.entry("id-prefix").or_insert_with(|| "".into());
+        }
         let own: [(&str, Value); 5] = [
             ("issuer", ISSUER.into()),
             ("id-prefix", "".into()),
