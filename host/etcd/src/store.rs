@@ -1,7 +1,7 @@
 //! Sends one call's commands and queries to its keyspace's plugin.
 //!
 //! The router sees no caller: it would demand a role on all keys for a plugin's bytes. So each handler checks
-//! the roles itself ([`access`](crate::access)) before it sends anything.
+//! the roles itself ([`access`](crate::access)) before it sends anything. Only these requests reach the plugin without a caller.
 
 mod hold;
 mod jobs;
@@ -87,7 +87,8 @@ impl Store {
     /// Fails unless the keyspace runs the plugin.
     pub fn open(front: &Arc<EtcdFront>, options: CallOptions) -> Result<Self, Status> {
         let CallOptions { caller, keyspace, deadline, .. } = options;
-        let options = CallOptions { keyspace, deadline, ..CallOptions::default() };
+        let options =
+            CallOptions { keyspace, deadline, is_of_etcd_front: true, ..CallOptions::default() };
         let (space, route) = locate(front, options).map_err(status_of)?;
         Ok(Store {
             front: Arc::clone(front),

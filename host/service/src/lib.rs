@@ -152,6 +152,8 @@ pub struct CallOptions {
     pub makes_room: bool,
     /// A front of the node exempts this from the keyspace's quotas. No request can set it.
     pub is_exempt: bool,
+    /// etcd's front has checked this against the keyspace's own users. No request can set it.
+    pub is_of_etcd_front: bool,
 }
 
 /// Options of a write.

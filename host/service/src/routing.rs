@@ -78,6 +78,8 @@ pub struct ShardRoute {
     pub plugin: Arc<str>,
     /// The API that serves its plugin, besides commands and queries.
     pub(super) protocol: Option<Protocol>,
+    /// Whether its plugin speaks etcd's protocol, or has that name and is not loaded here.
+    pub(super) may_be_etcd: bool,
     /// Whether its plugin sends messages, or is not known here.
     pub(super) may_send: bool,
     /// Its plugin's module.
@@ -264,6 +266,8 @@ impl Routing {
             let takes_key = info.is_some_and(|info| info.takes_key);
             let takes_caller = info.is_some_and(|info| info.takes_caller);
             let declared = module.as_ref().and_then(|module| module.declared().protocol);
+            let listed = copy.plugins.get(&record.plugin).filter(|_| module.is_none());
+            let named = listed.and_then(|entry| Protocol::named(&entry.description.name));
             let name = record.name.as_str();
             Arc::new(ShardRoute {
                 group: record.group,
@@ -291,6 +295,7 @@ impl Routing {
                 name: name.into(),
                 module: record.plugin,
                 may_send: module.as_ref().is_none_or(|module| module.sends()),
+                may_be_etcd: declared.or(named) == Some(Protocol::Etcd),
                 protocol: declared,
                 plugin,
             })
@@ -518,6 +523,7 @@ mod tests {
             plugin: plugin.into(),
             protocol: Protocol::named(plugin),
             module: PluginId::default(),
+            may_be_etcd: false,
             may_send: false,
             takes_key: Arc::default(),
             takes_caller: Arc::default(),

@@ -312,7 +312,9 @@ impl Transactions {
                 // The other seed keeps it from passing as the next call's key.
                 digest = xxh3_64_with_seed(exact, !digest);
             }
-            let (slot, caller) = (space.keyspace.slot_of(&key).0, Some(caller_of(options)));
+            let slot = space.keyspace.slot_of(&key).0;
+            let route = table.holder(options.keyspace, Slot(slot)).ok();
+            let caller = Some(caller_of(options, route.map(|route| &**route)));
             let mut command =
                 Command { slot, key: Some(key), caller, payload, protocol, ..Command::default() };
             if protocol == 0

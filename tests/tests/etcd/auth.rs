@@ -4,8 +4,8 @@ use std::{net::SocketAddr, process::Command};
 
 use etcd_client::{Client, ConnectOptions, WatchOptions};
 use raft_kv_plugin_etcd::protocol::{
-    Request, UNCHECKED,
-    auth::{MAX_ACCOUNTS_BYTES, MAX_ACCOUNTS_ITEMS, Permission, Role, User},
+    LeaseIds, Request, UNCHECKED,
+    auth::{LoadAccounts, MAX_ACCOUNTS_BYTES, MAX_ACCOUNTS_ITEMS, Permission, Role, User},
     call_bytes,
     import::{Begin, Finish},
     request_bytes,
@@ -260,6 +260,41 @@ async fn users_hold_through_a_restore_a_full_quota_and_a_rollback() {
     assert_eq!(anonymous.get("k", ""), OK);
     assert!(anonymous.outcome("auth/enable", &json!({})).contains("plugin activate etcd"));
     assert!(anonymous.outcome("auth/authenticate", &login("root")).ends_with("is not enabled"));
+}
+
+#[test]
+fn raw_requests_do_not_bypass_a_keyspaces_users_on_a_node_without_users() {
+    let node = node();
+    let send = |path: &str, body: &[u8]| {
+        let headers = [("content-type", "application/json")];
+        let headers = &headers[..usize::from(path == "transact")];
+        node.http().request_with_headers("POST", &format!("/ks/one/{path}"), headers, body).unwrap()
+    };
+    let query = request_bytes(&Request::Status(()), UNCHECKED);
+    let command = request_bytes(&Request::Renew(LeaseIds::default()), UNCHECKED);
+    let transaction = |kind: &str, bytes: &[u8]| {
+        json!({ "calls": [{ "key": "etcd", format!("{kind}_base64"): base64(bytes) }] }).to_string()
+    };
+    let answers = || {
+        [
+            send("query/etcd", &query),
+            send("query/etcd?stale=true", &query),
+            send("query/etcd?after_index=0&wait=1s", &query),
+            send("apply/etcd", &command),
+            send("transact", transaction("query", &query).as_bytes()),
+            send("transact", transaction("command", &command).as_bytes()),
+        ]
+    };
+    for answer in answers() {
+        assert_eq!(answer.status, 200, "{}", answer.text());
+    }
+    let anonymous = Caller::new(node.address());
+    anonymous.enable();
+    let accounts = send("query/etcd", &call_bytes(&LoadAccounts::default(), UNCHECKED));
+    for answer in answers().into_iter().chain([accounts]) {
+        assert!(answer.text().contains("subject to etcd's users"), "{}", answer.text());
+    }
+    assert_eq!(anonymous.log_in("app").put("app/k"), OK);
 }
 
 #[test]

@@ -10,17 +10,26 @@ use raft_kv_common::trace::CallerTrace;
 use raft_kv_topology::{DECLARED_KV_PROTOCOL, add_trace};
 use raft_lite::Command;
 
-use crate::{CallOptions, metrics::OperationKind, routing::ShardRoute};
+use crate::{CallOptions, Caller, metrics::OperationKind, routing::ShardRoute};
 
-/// The caller's name as the plugin sees it; empty without a user.
-pub(crate) fn caller_of(options: CallOptions) -> Bytes {
-    options.caller.map_or_else(Bytes::new, |caller| Bytes::from_static(caller.name().as_bytes()))
+/// The caller that the plugin `etcd` sees for a raw request without a user. No user's name has a `$`.
+const ANYONE: &str = "$anyone";
+
+/// The caller's name as a shard's plugin sees it; empty for none.
+///
+/// The plugin `etcd` takes a request without a caller for one that its front has checked against etcd's
+/// users. So every other request has a caller there, also on a node without users.
+pub(crate) fn caller_of(options: CallOptions, route: Option<&ShardRoute>) -> Bytes {
+    let is_raw = !options.is_of_etcd_front && route.is_some_and(|route| route.may_be_etcd);
+    let name = options.caller.map(Caller::name).or(is_raw.then_some(ANYONE));
+    Bytes::from_static(name.unwrap_or_default().as_bytes())
 }
 
 /// Attaches the caller to all queries: unlike commands, they take no log space.
-pub(crate) fn name_caller(queries: &mut [Command], options: CallOptions) {
-    if options.caller.is_some() {
-        queries.iter_mut().for_each(|query| query.caller = Some(caller_of(options)));
+pub(crate) fn name_caller(queries: &mut [Command], options: CallOptions, route: &ShardRoute) {
+    let caller = caller_of(options, Some(route));
+    if !caller.is_empty() {
+        queries.iter_mut().for_each(|query| query.caller = Some(caller.clone()));
     }
 }
 
@@ -44,7 +53,7 @@ pub(crate) fn for_log_of<'a>(
     commands: &'a [Command],
     options: CallOptions,
 ) -> Cow<'a, [Command]> {
-    let caller = route.takes_caller().then(|| caller_of(options));
+    let caller = route.takes_caller().then(|| caller_of(options, Some(route)));
     let mut commands = for_log(commands, route.takes_key(), caller);
     if let Some(trace) = trace_for(route) {
         let of_client = commands.to_mut().iter_mut().filter(|command| command.protocol == 0);

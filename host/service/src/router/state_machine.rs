@@ -135,7 +135,7 @@ impl RequestRouter {
         let operations = [operation];
         match kind {
             RequestKind::Apply => name_protocol(&mut commands, &operations),
-            RequestKind::Query(_) => name_caller(&mut commands, options),
+            RequestKind::Query(_) => name_caller(&mut commands, options, &route),
         }
         let asked = Asked { commands: &commands, operations: &operations };
         let replies = self.run_on_shard(kind, &route, asked, options).await;
@@ -248,7 +248,7 @@ impl RequestRouter {
         }
         match kind {
             RequestKind::Apply => name_protocol(&mut commands, &operations),
-            RequestKind::Query(_) => name_caller(&mut commands, options),
+            RequestKind::Query(_) => name_caller(&mut commands, options, &route),
         }
         let runs = operations.chunk_by(|one, next| one == next);
         let counts: Vec<_> = runs.map(|run| (run[0], run.len())).collect();
