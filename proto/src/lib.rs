@@ -24,6 +24,8 @@ mod codec;
 mod detail;
 mod message;
 pub mod object;
+#[doc(hidden)]
+pub mod protection;
 #[cfg(test)]
 mod tests;
 mod token;

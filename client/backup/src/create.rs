@@ -57,6 +57,7 @@ pub(crate) struct Plan {
     base: Option<Base>,
     folder: Folder,
     needs_users: bool,
+    needs_credentials: bool,
 }
 
 impl Plan {
@@ -84,7 +85,9 @@ impl Plan {
             None => None,
         };
         let folder = blocking(move || folder.make()).await?;
-        Ok(Plan { scope, base, folder, needs_users: !caller.user.is_empty() })
+        let needs_users = !caller.user.is_empty();
+        let needs_credentials = !needs_users && caller.requires_certificates;
+        Ok(Plan { scope, base, folder, needs_users, needs_credentials })
     }
 
     /// Takes the backup from a source of its own.
@@ -110,6 +113,7 @@ impl Plan {
             events: events.clone(),
             created_unix_ms: source.unix_ms(),
             needs_users: self.needs_users,
+            needs_credentials: self.needs_credentials,
             ..empty_manifest(cluster.cluster_id.clone(), *slots)
         };
         let (folder, base) = (self.folder.clone(), self.base.clone());
@@ -162,6 +166,7 @@ pub(crate) fn empty_manifest(cluster_id: String, slots: u32) -> Manifest {
         events: None,
         consistency: None,
         needs_users: false,
+        needs_credentials: false,
     }
 }
 

@@ -8,6 +8,7 @@ use raft_kv_client::{EventMode, RaftKVClient};
 use raft_kv_proto::{
     FeatureLevel,
     keyspace::{DEFAULT_KEYSPACE, MAX_CONFIG_BYTES, MAX_KEYSPACE_SLOTS, check_keyspace_name},
+    protection::Protection,
     rows::Digest,
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -28,7 +29,8 @@ pub const FORMAT: u32 = 1;
 pub const KEYSPACE_FORMAT: u32 = 2;
 /// The format of a backup with rows of messages. Number 3 is taken by the outline of an encrypted backup.
 pub const MESSAGES_FORMAT: u32 = 4;
-/// The format of a backup that [needs users](Manifest::needs_users), or has [outcomes](Part::outcomes).
+/// The format of a backup that needs [users](Manifest::needs_users) or [credentials](Manifest::needs_credentials),
+/// or has [outcomes](Part::outcomes).
 pub const USERS_AND_OUTCOMES_FORMAT: u32 = 5;
 
 pub(crate) const FILE: &str = "manifest.json";
@@ -76,6 +78,9 @@ pub struct Manifest {
     /// Whether the source checked users. Releases up to 0.3.0 do not record it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_users: bool,
+    /// Whether the source checked no users, and served only clients with a certificate.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_credentials: bool,
 }
 
 /// A keyspace's name and quotas.
@@ -261,6 +266,10 @@ impl Manifest {
         self.events.as_ref()?.parse().ok()
     }
 
+    pub(crate) fn protection(&self) -> Option<Protection> {
+        Protection::of(self.needs_users, self.needs_credentials)
+    }
+
     pub(crate) fn has_messages(&self) -> bool {
         self.parts.iter().any(|part| part.has_messages)
     }
@@ -272,7 +281,7 @@ impl Manifest {
     }
 
     fn least_format(&self) -> u32 {
-        if self.needs_users || self.parts.iter().any(|part| part.outcomes.is_some()) {
+        if self.protection().is_some() || self.parts.iter().any(|part| part.outcomes.is_some()) {
             return USERS_AND_OUTCOMES_FORMAT;
         }
         if self.has_messages() {

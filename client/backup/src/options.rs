@@ -101,8 +101,8 @@ impl Options {
         self
     }
 
-    /// Sets whether the backup of a cluster that checks users may be restored where a node checks none, and so
-    /// serves the data to anyone. By default that is refused.
+    /// Sets whether the backup of a cluster that checks users or certificates may be restored where a node does
+    /// not, and so serves the data to anyone. By default that is refused.
     pub fn allow_open(mut self, is_allowed: bool) -> Self {
         self.allows_open = is_allowed;
         self

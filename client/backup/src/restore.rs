@@ -20,6 +20,7 @@ use futures::future::try_join_all;
 use raft_kv_client::{Admin, RaftKVClient};
 use raft_kv_proto::{
     message,
+    protection::Protection,
     v1::{RestoreShardRequest, ShardPosition, restore_shard_request::Step},
 };
 
@@ -57,40 +58,36 @@ struct Restore<'a> {
 /// # Errors
 /// [`Error::Damaged`] before the cluster is asked anything. [`Error::Refused`] if the keyspace has data or
 /// another number of slots, if the feature level is too low, if a node has no room for its rows, or if
-/// another backup is being restored there. Also if the backup [needs users](Manifest::needs_users) and a node
-/// checks none, unless [`Options::allow_open`] is set.
+/// another backup is being restored there. Also if a node lacks the check of [users](Manifest::needs_users) or
+/// [certificates](Manifest::needs_credentials) that the backup needs, unless [`Options::allow_open`] is set.
 pub async fn restore(client: &RaftKVClient, folder: &Path, options: &Options) -> Result<Manifest> {
     let (folder, manifest) = verify_in(Folder::at(folder, options)?, options).await?;
-    if manifest.needs_users {
-        check_protected(client, options).await?;
-    }
+    check_protected(client, manifest.protection(), options).await?;
     warn_of_moments([&manifest], options);
     restore_verified(client, &folder, &manifest, options).await?;
     Ok(manifest)
 }
 
 /// Refuses a cluster in which a node serves anyone. The nodes refuse each step too, but by then the keyspace exists.
-pub(crate) async fn check_protected(client: &RaftKVClient, options: &Options) -> Result<()> {
-    if options.allows_open {
-        return Ok(());
-    }
+pub(crate) async fn check_protected(
+    client: &RaftKVClient,
+    needed: Option<Protection>,
+    options: &Options,
+) -> Result<()> {
+    let Some(needed) = needed.filter(|_| !options.allows_open) else { return Ok(()) };
     let users = client.admin().users();
     let status = persist(options, || users.confirm()).await?;
     let is_required = status.settings.is_some_and(|settings| settings.required);
     let nodes = status.confirmation.unwrap_or_default();
-    if let Some(silent) = nodes.unconfirmed.first().filter(|_| !is_required) {
-        return Err(Error::Refused(format!(
-            "the backup is of a cluster that checks users, and node {} does not confirm that it checks \
-             any ({}): start or remove it, or run `auth on`",
-            silent.node_id, silent.reason
-        )));
+    if let Some(doubt) = needed.doubt(&nodes).filter(|_| !is_required) {
+        return Err(Error::Refused(doubt));
     }
-    let Some(node) = nodes.open.first() else { return Ok(()) };
-    Err(Error::Refused(format!(
-        "the backup is of a cluster that checks users, and node {node} would serve its data to \
-         anyone: add --users if it is a set with replicated users, or turn authentication on first, \
-         or add --allow-open if that is intended"
-    )))
+    let Some(gap) = needed.gap(&nodes) else { return Ok(()) };
+    let restored = match needed {
+        Protection::Users => ", or add --users if it is a set with replicated users",
+        Protection::Credentials => "",
+    };
+    Err(Error::Refused(format!("{gap}{restored}, or add --allow-open if that is intended")))
 }
 
 pub(crate) async fn restore_verified(
@@ -183,14 +180,18 @@ pub async fn abort_restore(client: &RaftKVClient, options: &Options) -> Result<u
 }
 
 impl Restore<'_> {
-    /// Whether the nodes are to refuse a step while one of them checks no users.
-    fn needs_users(&self) -> bool {
-        self.manifest.needs_users && !self.options.allows_open
+    /// Has the nodes refuse a step while one of them lacks the backup's protection.
+    fn protect(&self, mut request: RestoreShardRequest) -> RestoreShardRequest {
+        if !self.options.allows_open {
+            request.needs_users = self.manifest.needs_users;
+            request.needs_credentials = self.manifest.needs_credentials;
+        }
+        request
     }
 
     async fn take_step(&self, step: Step, shards: &[ShardPosition]) -> Result<()> {
-        let mut requests = steps_for(step, shards);
-        requests.iter_mut().for_each(|request| request.needs_users = self.needs_users());
+        let requests = steps_for(step, shards).into_iter().map(|request| self.protect(request));
+        let requests = Vec::from_iter(requests);
         send_steps(&self.scope.admin, &requests, self.options).await
     }
 

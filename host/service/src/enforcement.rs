@@ -21,6 +21,9 @@ pub trait NodeAccess: Send + Sync {
     /// Whether it refuses callers without credentials.
     fn checks_users(&self) -> bool;
 
+    /// Whether, while it checks no users, it refuses clients without a certificate.
+    fn requires_certificates(&self) -> bool;
+
     /// Whether the node could not start again if the cluster ceased to require authentication.
     fn relies_on_requirement(&self) -> bool;
 

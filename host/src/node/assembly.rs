@@ -56,7 +56,11 @@ pub(super) fn construct(
     let endpoints = Arc::clone(&router.endpoints);
     let inventory = move || sources.inventory(&endpoints);
     let admin = AdminFront::new(node, &router, &plugins, &agent, tenant_limits, inventory);
-    let entrance = entrance::Access { auth: config.auth.clone(), etcd: Arc::downgrade(&etcd) };
+    let entrance = entrance::Access {
+        auth: config.auth.clone(),
+        requires_certificates: config.tls.requires_certificates(),
+        etcd: Arc::downgrade(&etcd),
+    };
     let user_feed = Arc::new(UserFeed::new(node, &router, Arc::new(entrance)));
     let requires_join_token = config.join.requires_token;
     let throttle = Throttle::new(&config.limits.callers);

@@ -24,6 +24,12 @@ pub struct TlsSettings {
 }
 
 impl TlsSettings {
+    /// Whether a node without users refuses clients that have no certificate. Plain text needs none.
+    pub(super) fn requires_certificates(&self) -> bool {
+        let has_ca = self.clients.as_ref().is_some_and(|files| files.ca.is_some());
+        has_ca && self.mode == TlsMode::Require
+    }
+
     /// Refuses to take plain text from other machines, unless the operator accepts that.
     fn check_plain_text(&self, bound: SocketAddr) -> Result<(), NodeError> {
         let missing = match (&self.clients, &self.peers) {

@@ -217,16 +217,15 @@ impl Restore<'_> {
     fn begin(&self, shard: &ShardPosition, parts: &[&Part]) -> RestoreShardRequest {
         let all = || self.manifest.parts.iter();
         let shown = all().map(|part| part.index_base.saturating_add(part.applied_index));
-        message!(RestoreShardRequest {
+        self.protect(message!(RestoreShardRequest {
             group: shard.group,
             backup: self.manifest.id.0,
             step: Step::Begin.into(),
-            needs_users: self.needs_users(),
             plugin_sha256: parts[0].plugin.clone(),
             fresh_instances: parts.iter().any(|part| part.fresh_instances),
             shown_index: shown.max().unwrap_or(0),
             time_unix_ms: all().map(|part| part.time_unix_ms).max().unwrap_or(0),
-        })
+        }))
     }
 
     async fn split(&self, mixed: Vec<String>) -> Result<()> {

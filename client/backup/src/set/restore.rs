@@ -68,15 +68,13 @@ impl<'a> SetRestore<'a> {
         Ok(SetRestore { backups, options })
     }
 
-    /// Checks that the cluster checks users if the set needs that. [`SetRestore::run`] begins with it.
+    /// Checks that the cluster checks users or certificates if the set needs that. [`SetRestore::run`] begins with it.
     ///
     /// # Errors
     /// [`Error::Refused`], unless [`Options::allow_open`] is set.
     pub async fn check_protection(&self, client: &RaftKVClient) -> Result<()> {
-        match self.pending().any(|(_, manifest)| manifest.needs_users) {
-            true => check_protected(client, self.options).await,
-            false => Ok(()),
-        }
+        let needed = self.pending().filter_map(|(_, manifest)| manifest.protection()).max();
+        check_protected(client, needed, self.options).await
     }
 
     /// Closes the keyspaces, and restores them.

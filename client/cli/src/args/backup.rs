@@ -109,7 +109,7 @@ pub struct Restore {
     /// Restore the users as --users does, and no data.
     #[arg(long, conflicts_with = "abort")]
     pub only_users: bool,
-    /// Restore the backup of a cluster with users even if this cluster serves anyone.
+    /// Restore the backup of a cluster with users or client certificates even if this cluster serves anyone.
     #[arg(long, conflicts_with = "abort")]
     pub allow_open: bool,
     /// Let those who could use a deleted keyspace of this name use the backup of another keyspace.

@@ -52,6 +52,9 @@ impl Confirmations {
             let reason = match answer {
                 Ok(answer) if answer.hindrance.is_empty() => {
                     all.open.extend((!answer.checks_users).then(|| node_id.clone()));
+                    if !answer.checks_users && answer.requires_certificates {
+                        all.requiring_certificates.push(node_id.clone());
+                    }
                     all.confirmed.push(node_id);
                     continue;
                 }
@@ -72,6 +75,7 @@ impl Confirmations {
         message!(ConfirmAccessResponse {
             hindrance: confirmed.err().unwrap_or_default(),
             checks_users: enforcement.checks_users(),
+            requires_certificates: enforcement.entrance().requires_certificates(),
         })
     }
 

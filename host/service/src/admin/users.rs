@@ -55,6 +55,11 @@ impl UserFront {
         })
     }
 
+    /// Whether this node, while it checks no users, refuses clients without a certificate.
+    pub fn requires_certificates(&self) -> bool {
+        self.meta.enforcement.entrance().requires_certificates()
+    }
+
     /// Adds a user.
     ///
     /// # Errors

@@ -10,6 +10,7 @@ use crate::ingress::Auth;
 
 pub(super) struct Access {
     pub(super) auth: Auth,
+    pub(super) requires_certificates: bool,
     /// The front holds the service, which holds this.
     pub(super) etcd: Weak<EtcdFront>,
 }
@@ -21,6 +22,10 @@ impl NodeAccess for Access {
 
     fn checks_users(&self) -> bool {
         self.auth.checks_users()
+    }
+
+    fn requires_certificates(&self) -> bool {
+        self.requires_certificates
     }
 
     fn relies_on_requirement(&self) -> bool {

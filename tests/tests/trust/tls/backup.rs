@@ -1,5 +1,9 @@
 //! Backup, restore and recovery through the command line, with TLS, a port for peers, and users.
 
+use raft_kv_proto::{
+    message,
+    v1::{RestoreShardRequest, restore_shard_request::Step},
+};
 use raft_kv_tests::ReservedPort;
 
 use super::{cluster::neighbouring_ports, *};
@@ -96,4 +100,35 @@ async fn a_recovered_cluster_keeps_its_certificates_and_takes_a_new_node_with_th
     secured.pki.wait_until_ready(lost).await;
     assert_eq!(secured.run(BOB, &["get", "key", "--no-direct"], 0), "value\n");
     secured.run(BOB, &["restore", "--abort"], DENIED);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_backup_of_a_cluster_that_requires_certificates_is_not_restored_into_an_open_one() {
+    let pki = Pki::new();
+    let (source, guarded) = (pki.node().await, pki.node().await);
+    let open = NodeOptions::new().shards(1).start();
+    let (ca, (certificate, key)) = (pki.file("ca.crt"), pki.pair("alice"));
+    let as_alice = |node: &Node, line: &str| {
+        let line = format!("{line} --cacert {ca} --cert {certificate} --key {key}");
+        let ran = cli::run(&node.address().to_string(), line.split(' '));
+        assert_eq!(ran.code, 0, "{line}: {ran:?}");
+        ran.text()
+    };
+    let [single, set] = ["single", "set"].map(|name| pki.file(name));
+    as_alice(&source, "put key secret");
+    as_alice(&source, &format!("backup create {single}"));
+    as_alice(&source, &format!("backup create {set} --all-keyspaces"));
+    for backup in [&single, &set] {
+        let ran = cli::run(&open.endpoint(), ["restore", backup]);
+        assert!(ran.code == 3 && ran.stderr.contains("--tls-client-ca"), "{ran:?}");
+    }
+    let admin = open.client().await.admin();
+    let (group, step) = (admin.cluster().await.unwrap().shards[0].group, Step::Begin.into());
+    let begin = message!(RestoreShardRequest { group, step, needs_credentials: true });
+    let refused = admin.restore_shard(begin).await.unwrap_err().to_string();
+    assert!(refused.contains("would serve its data to anyone"), "{refused}");
+
+    as_alice(&guarded, &format!("restore {set}"));
+    assert_eq!(as_alice(&guarded, "get key").trim(), "secret");
+    assert_eq!(cli::run(&open.endpoint(), ["restore", &single, "--allow-open"]).code, 0);
 }

@@ -9,6 +9,7 @@ use raft_kv_peer::Forward;
 use raft_kv_proto::{
     FeatureLevel,
     keyspace::RestoreMark,
+    protection::Protection,
     rows::{MAX_BLOCK_BYTES, rows_of, split_mail_mark},
     v1::{self, restore_shard_request::Step},
 };
@@ -33,8 +34,8 @@ impl BackupFront {
     /// waits for the other nodes, which admit clients by their own routing tables.
     ///
     /// # Errors
-    /// [`ServiceError::Conflict`] if the shard refuses the step or is being deleted, or if the backup needs users
-    /// and a node checks none.
+    /// [`ServiceError::Conflict`] if the shard refuses the step or is being deleted, or if a node lacks
+    /// the backup's [`Protection`].
     pub async fn restore_shard(
         &self,
         request: v1::RestoreShardRequest,
@@ -49,8 +50,9 @@ impl BackupFront {
                 name: request.group.to_string(),
             }
         })?;
-        if request.needs_users && step != RestoreStep::Abort {
-            self.check_protected(step).await?;
+        let needed = Protection::of(request.needs_users, request.needs_credentials);
+        if let Some(needed) = needed.filter(|_| step != RestoreStep::Abort) {
+            self.check_protected(needed, step).await?;
         }
         if matches!(step, RestoreStep::Seal | RestoreStep::Open) {
             self.check_not_deleted(route.group).await?;
@@ -91,26 +93,19 @@ impl BackupFront {
     }
 
     /// Refuses a cluster in which a node serves anyone. A restore that has begun outlasts the failure of a node.
-    async fn check_protected(&self, step: RestoreStep) -> Result<(), ServiceError> {
+    async fn check_protected(
+        &self,
+        needed: Protection,
+        step: RestoreStep,
+    ) -> Result<(), ServiceError> {
         let copy = self.meta.copy().clone();
         if copy.users().settings().required {
             return Ok(());
         }
         let nodes = self.confirmations.confirm_access(copy.version).await;
-        let silent = nodes.unconfirmed.first().filter(|_| matches!(step, RestoreStep::Begin(_)));
-        if let Some(v1::UnconfirmedNode { node_id, reason, .. }) = silent {
-            let message = format!(
-                "the backup is of a cluster that checks users, and node {node_id} does not confirm \
-                 that it checks any ({reason}): start or remove it, or run `auth on`"
-            );
-            return Err(ServiceError::Conflict { message });
-        }
-        let Some(node) = nodes.open.first() else { return Ok(()) };
-        let message = format!(
-            "the backup is of a cluster that checks users, and node {node} would serve its data to \
-             anyone: turn authentication on first"
-        );
-        Err(ServiceError::Conflict { message })
+        let doubt = needed.doubt(&nodes).filter(|_| matches!(step, RestoreStep::Begin(_)));
+        let refusal = doubt.or_else(|| needed.gap(&nodes));
+        refusal.map_or(Ok(()), |message| Err(ServiceError::Conflict { message }))
     }
 
     /// Lifts the keyspace's mark if `step` has ended its restore: the client may not know marks.

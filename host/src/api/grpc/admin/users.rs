@@ -31,6 +31,7 @@ impl Users for UsersApi {
             node_id: self.0.node_id().to_owned(),
             source: source.map_or("", |source| source.name()).to_owned(),
             expires_unix_ms: standing.and_then(|standing| standing.expires_ms).unwrap_or(0),
+            requires_certificates: self.0.users.requires_certificates(),
         })))
     }
 
