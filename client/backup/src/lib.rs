@@ -69,8 +69,8 @@ pub use options::{Options, Progress, Stage};
 pub use restore::{abort_restore, restore};
 pub use series::{Added, Series};
 pub use set::{
-    Restored, SetRestore, compare_all, create_all, is_set, read_users, restore_all, restore_auth,
-    restore_users, verify_all,
+    Restored, SetRestore, compare_all, confine_roles, create_all, is_set, read_users, restore_all,
+    restore_auth, restore_users, verify_all,
 };
 pub use verify::{compare, verify};
 pub use writer::{PartWriter, Writer};

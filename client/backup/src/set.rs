@@ -2,6 +2,7 @@
 
 mod index;
 mod restore;
+mod roles;
 mod users;
 
 use std::{path::Path, time::Duration};
@@ -25,6 +26,7 @@ use crate::{
 pub use index::is_set;
 pub(crate) use index::{FILE as INDEX, has_index, user_count};
 pub use restore::{Restored, SetRestore, restore_all};
+pub use roles::confine_roles;
 use users::StoredUsers;
 pub use users::{read_users, restore_auth, restore_users};
 

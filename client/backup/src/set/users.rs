@@ -116,6 +116,7 @@ pub async fn read_users(folder: &Path, options: &Options) -> Result<Option<UserL
 }
 
 /// Puts the users from [`read_users`] in place of those with the same names, and leaves other users alone.
+/// It grants each role in the list, so call [`confine_roles`](crate::confine_roles) first.
 /// **This undoes later revocations:** the answer lists the tokens that are valid again.
 pub async fn restore_users(client: &RaftKVClient, list: &UserList) -> Result<ImportUsersResponse> {
     let mut request = ImportUsersRequest::default();

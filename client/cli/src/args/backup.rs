@@ -112,7 +112,7 @@ pub struct Restore {
     /// Restore the backup of a cluster with users or client certificates even if this cluster serves anyone.
     #[arg(long, conflicts_with = "abort")]
     pub allow_open: bool,
-    /// Let those who could use a deleted keyspace of this name use the backup of another keyspace.
+    /// Let those who could use a deleted keyspace of this name use the backup of another keyspace, and restore roles under a name that may be another tenant's.
     #[arg(long, conflicts_with = "abort")]
     pub keep_access: bool,
     #[command(flatten)]

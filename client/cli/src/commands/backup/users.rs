@@ -19,7 +19,7 @@ pub async fn restore_with_users(
     with_data: bool,
     options: &Options,
 ) -> Result {
-    let (client, users) = (remote.connect().await?, users_in(remote, dir, options).await?);
+    let (client, mut users) = (remote.connect().await?, users_in(remote, dir, options).await?);
     let (settings, mut data) = (users.settings.unwrap_or_default(), None);
     // All checks come first, because restored users undo revocations.
     if with_data {
@@ -28,6 +28,7 @@ pub async fn restore_with_users(
             checked.check_protection(&client).await?;
         }
     }
+    backup::confine_roles(&client, dir, &mut users, with_data, options).await?;
     let own = OwnAdmin::add(remote, &client).await?;
     let mut summaries = Vec::new();
     let restored: Result = until_signal(async {

@@ -41,6 +41,46 @@ fn roles_end_with_their_keyspace_and_come_back_only_with_its_restore() {
 }
 
 #[test]
+fn restored_users_get_no_roles_in_another_tenants_keyspace() {
+    let node = node();
+    let root = Caller::root(&node);
+    for name in ["shop", "kept"] {
+        root.ok(&format!("keyspace create {name} --shards 1"));
+    }
+    let old = root.issue("user add old --keyspace shop --write=");
+    root.ok("user grant old --keyspace kept --write=");
+    let set = path(node.folder(), "set");
+    root.ok(&format!("backup create {set} --all-keyspaces"));
+    let only_users = format!("restore {set} --only-users");
+    let access = || {
+        ["shop", "kept"]
+            .map(|name| send(&node, &old.token, &format!("GET /ks/{name}/kv/key"), "").status)
+    };
+
+    root.ok("keyspace delete shop");
+    root.ok("user remove old");
+    root.says(&only_users, 0, "roles in keyspace shop are not restored");
+    root.ok("keyspace create shop --shards 1");
+    assert_eq!(access(), [403, 404]);
+
+    let new = root.issue("user add new --keyspace shop --write=");
+    root.says(&format!("restore {set} --users"), 3, "user new has roles");
+    new.ok("--keyspace shop put key second");
+    root.says(&only_users, 0, "roles in keyspace shop are not restored");
+    assert_eq!(access(), [403, 404]);
+    root.ok(&format!("{only_users} --keep-access"));
+    assert_eq!(access(), [200, 404]);
+    root.ok(&only_users);
+    assert_eq!(access(), [200, 404], "roles that it has now stay");
+
+    let other = self::node();
+    let stranger = Caller::stranger(&other);
+    stranger.ok(&format!("restore {set} --allow-open"));
+    stranger.ok(&only_users);
+    assert_eq!(send(&other, &old.token, "GET /ks/shop/kv/key", "").status, 404);
+}
+
+#[test]
 fn a_name_is_not_used_again_while_a_file_opens_it() {
     let (users, web) = (Users::new(), WebFile::open_to("talk", ""));
     let old = users.edit("add old --keyspace shop --write=");
