@@ -19,9 +19,9 @@ use crate::{
     patience::Patience,
 };
 
-/// The values of the field `export`. An export of a single key needs neither.
+/// The values of the field `export`. The number of lines follows the second. An export of a single key needs neither.
 pub(crate) const BEGIN: &str = "begin";
-pub(crate) const END: &str = "end";
+pub(crate) const END: &str = "end of ";
 
 #[derive(Serialize)]
 struct Line {
@@ -38,7 +38,7 @@ struct Line {
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_at_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    export: Option<&'static str>,
+    export: Option<String>,
 }
 
 /// Bytes as text, or else as base64.
@@ -49,7 +49,7 @@ fn encode(bytes: &[u8]) -> (Option<String>, Option<String>) {
     }
 }
 
-fn write_line(lines: &mut Vec<u8>, pair: &KeyValue, export: Option<&'static str>, now_ms: u64) {
+fn write_line(lines: &mut Vec<u8>, pair: &KeyValue, export: Option<String>, now_ms: u64) {
     let ((key, key_base64), (value, value_base64)) = (encode(&pair.key), encode(&pair.value));
     let expires_at_ms = Some(pair.expires_at_ms).filter(|at| *at != 0);
     let ttl_ms = expires_at_ms.map(|at| at.saturating_sub(now_ms).max(1));
@@ -65,7 +65,7 @@ pub struct Export {
     pages: ScanPages,
     /// The latest pair, until it is known whether it is the last.
     held: Option<KeyValue>,
-    has_begun: bool,
+    written_lines: u64,
     bytes: u64,
 }
 
@@ -77,7 +77,7 @@ impl Export {
             options: options.clone(),
             pace: options.pace(),
             held: None,
-            has_begun: false,
+            written_lines: 0,
             bytes: 0,
         }
     }
@@ -92,7 +92,9 @@ impl Export {
         while lines.is_empty() {
             let Some(page) = self.next_page().await? else {
                 let Some(last) = self.held.take() else { return Ok(None) };
-                write_line(&mut lines, &last, self.has_begun.then_some(END), now_unix_ms());
+                let count = self.written_lines + 1;
+                let mark = (count > 1).then(|| format!("{END}{count}"));
+                write_line(&mut lines, &last, mark, now_unix_ms());
                 break;
             };
             let bytes: usize = page.iter().map(|pair| pair.key.len() + pair.value.len()).sum();
@@ -100,8 +102,9 @@ impl Export {
             let now_ms = now_unix_ms();
             for pair in page {
                 if let Some(earlier) = self.held.replace(pair) {
-                    write_line(&mut lines, &earlier, (!self.has_begun).then_some(BEGIN), now_ms);
-                    self.has_begun = true;
+                    let mark = (self.written_lines == 0).then(|| BEGIN.to_owned());
+                    write_line(&mut lines, &earlier, mark, now_ms);
+                    self.written_lines += 1;
                 }
             }
             self.bytes += bytes as u64;

@@ -16,12 +16,12 @@ mod report;
 mod sending;
 mod source;
 
-use std::time::Duration;
+use std::{io::SeekFrom, time::Duration};
 
 use raft_kv_client::{Error as ClientError, RaftKVClient};
-use tokio::io::{AsyncBufRead, AsyncRead};
+use tokio::io::{AsyncBufRead, AsyncRead, AsyncSeek, AsyncSeekExt};
 
-use self::{reading::Reading, sending::Sender};
+use self::{reading::Reading, sending::Sender, source::unreadable};
 use crate::{
     error::{Error, Result},
     options::Options,
@@ -66,7 +66,8 @@ impl Import {
     ///
     /// # Errors
     /// At the first record that is invalid, or after the first batch in which the cluster refuses one. An
-    /// export that was cut off fails at its end. An import is not atomic; running it again is safe.
+    /// export that was cut off fails at its end, so give a file to [`Import::run_file`]. An import is not atomic;
+    /// running it again is safe.
     pub async fn run(
         self,
         client: &RaftKVClient,
@@ -79,6 +80,23 @@ impl Import {
             sender.send(&batch).await?;
         }
         reading.finish().await.map_err(|fault| sender.stop(fault))
+    }
+
+    /// [`Import::run`] for an input that can be read twice, from its present position. It is checked first.
+    ///
+    /// # Errors
+    /// As [`Import::run`], but nothing is written if a record is invalid or lines of an export are missing.
+    pub async fn run_file(
+        self,
+        client: &RaftKVClient,
+        mut input: impl AsyncRead + AsyncSeek + Unpin,
+        options: &Options,
+    ) -> Result<Imported, Box<Stopped>> {
+        let failed = |error| Stopped::before_writing(Place::of_line(1).fault(unreadable(error)));
+        let start = input.stream_position().await.map_err(failed)?;
+        self.check(&mut input).await?;
+        input.seek(SeekFrom::Start(start)).await.map_err(failed)?;
+        self.run(client, input, options).await
     }
 
     /// Reads the whole input as [`Import::run`] would, without a cluster.

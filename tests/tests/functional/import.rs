@@ -256,6 +256,29 @@ async fn a_second_header_a_lease_and_a_cut_off_export_are_refused() {
         }
         assert_eq!(drain(&client).await, pairs(&["a", "b", "c"].map(|key| (key, "Zoë")))[..stored]);
     }
+    let file = node.folder().join("keys.jsonl");
+    let as_files = || {
+        let mut redirected = std::process::Command::new(raft_kv_tests::binary("raft-kv-client"));
+        redirected.args(["--endpoints", &node.endpoint(), "import"]);
+        let output = redirected.stdin(std::fs::File::open(&file).unwrap()).output().unwrap();
+        let named = import(&node, &[file.to_str().unwrap()], "");
+        let said = String::from_utf8(output.stderr).unwrap();
+        [(named.code, named.stderr), (output.status.code().unwrap(), said)]
+    };
+    for (text, said) in [
+        (lines[..2].concat(), "lacks its last line"),
+        ([lines[0], lines[2]].concat(), "only 2 of the 3 lines"),
+        ("key,value\na,1\n,2\n".to_owned(), "the key is empty"),
+    ] {
+        std::fs::write(&file, &text).unwrap();
+        for (code, stderr) in as_files() {
+            assert!(code == 2 && stderr.contains(said), "{text}: {stderr}");
+        }
+        assert_eq!(drain(&client).await, pairs(&[]), "{text}");
+    }
+    std::fs::write(&file, &whole).unwrap();
+    assert_eq!(as_files().map(|(code, _)| code), [0, 0]);
+    assert_eq!(drain(&client).await.len(), 3);
     for text in [whole.repeat(2), lines.iter().rev().copied().collect()] {
         assert_eq!(import(&node, &[], &text).code, 0, "{text}");
     }

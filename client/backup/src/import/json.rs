@@ -40,6 +40,8 @@ struct Parser<'a, R> {
     open_exports: i64,
     /// The first line of the oldest of them.
     open_since: Place,
+    /// The lines that the ended exports say they have.
+    exported: u64,
 }
 
 pub(super) fn read(
@@ -57,6 +59,7 @@ pub(super) fn read(
         partial_answer: None,
         open_exports: 0,
         open_since: Place::of_line(1),
+        exported: 0,
     };
     loop {
         match parser.next_token()? {
@@ -72,6 +75,13 @@ pub(super) fn read(
     if parser.open_exports != 0 {
         let cut = if parser.open_exports > 0 { CUT_EXPORT } else { CUT_BEGINNING };
         return Err(parser.open_since.fault(cut));
+    }
+    if parser.records < parser.exported {
+        return Err(parser.open_since.fault(format!(
+            "the input has only {} of the {} lines that were exported, so keys are missing: export \
+             again, or remove the field \"export\" to import a part on purpose",
+            parser.records, parser.exported
+        )));
     }
     Ok(Imported { format: format.unwrap_or_default(), ..Imported::default() })
 }
@@ -142,18 +152,20 @@ impl<R: BufRead> Parser<'_, R> {
     }
 
     fn note_mark(&mut self, fields: &Fields) -> Result<(), Fault> {
-        match fields.get(EXPORT) {
-            None | Some(Cell::Null) => {}
-            Some(Cell::Text(mark)) if mark == BEGIN || mark == END => {
-                if self.open_exports == 0 {
-                    self.open_since = fields.place;
-                }
-                self.open_exports += if mark == BEGIN { 1 } else { -1 };
-            }
-            Some(_) => {
-                return Err(fields.place.fault(format!("export must be {BEGIN:?} or {END:?}")));
-            }
+        let mark = match fields.get(EXPORT) {
+            None | Some(Cell::Null) => return Ok(()),
+            Some(Cell::Text(mark) | Cell::Literal(mark)) => mark,
+        };
+        let lines = mark.strip_prefix(END).and_then(|lines| lines.parse::<u64>().ok());
+        if lines.is_none() && mark != BEGIN {
+            let rule = format!("export must be {BEGIN:?}, or {END:?} and the number of lines");
+            return Err(fields.place.fault(rule));
         }
+        if self.open_exports == 0 {
+            self.open_since = fields.place;
+        }
+        self.open_exports += if lines.is_some() { -1 } else { 1 };
+        self.exported = self.exported.saturating_add(lines.unwrap_or(0));
         Ok(())
     }
 

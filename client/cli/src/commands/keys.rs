@@ -1,12 +1,15 @@
 //! Commands that export and import keys.
 
-use std::os::unix::ffi::OsStringExt;
+use std::{
+    io::{self, SeekFrom},
+    os::{fd::AsFd, unix::ffi::OsStringExt},
+};
 
 use raft_kv_backup::{self as backup, Cause, ImportFormat, Imported, Stopped};
 use serde_json::json;
 use tokio::{
     fs::File,
-    io::{AsyncRead, AsyncReadExt},
+    io::{AsyncReadExt, AsyncSeekExt},
 };
 
 use super::etcd::{
@@ -43,28 +46,31 @@ pub async fn import(remote: &Remote, printer: &mut Printer, asked: Import) -> Re
         refuse_near_miss(path)?;
     }
     let unreadable = |error| Failure::BadUsage(format!("cannot read {name}: {error}"));
-    let mut input: Box<dyn AsyncRead + Unpin> = match path {
-        None => Box::new(tokio::io::stdin()),
-        Some(path) => Box::new(File::open(path).await.map_err(unreadable)?),
+    // Stdin may be a regular file too.
+    let mut input = match path {
+        None => {
+            File::from_std(io::stdin().as_fd().try_clone_to_owned().map_err(unreadable)?.into())
+        }
+        Some(path) => File::open(path).await.map_err(unreadable)?,
     };
     let mut head = Vec::new();
     // The next read reports an error.
     drop((&mut input).take(HEAD_BYTES).read_to_end(&mut head).await);
-    let input = head.as_slice().chain(input);
     if !raft_kv_etcd_file::is_database(&head) {
-        return import_keys(remote, printer, input, &name, &asked).await;
+        return import_keys(remote, printer, (&head, input), &name, &asked).await;
     }
     let file = match path.filter(|path| path.is_file()) {
         Some(path) => std::fs::File::open(path).map_err(unreadable)?,
-        None => etcd::spool(input).await?,
+        None => etcd::spool(head.as_slice().chain(input)).await?,
     };
     import_snapshot(remote, printer, file, &name, &asked).await
 }
 
+/// `head` is the part of `input` that was read already.
 async fn import_keys(
     remote: &Remote,
     printer: &mut Printer,
-    input: impl AsyncRead + Unpin,
+    (head, mut input): (&[u8], File),
     name: &str,
     asked: &Import,
 ) -> Result {
@@ -81,10 +87,15 @@ async fn import_keys(
     };
     let imported = if asked.dry_run {
         printer.progress.say("checking the input".to_owned());
-        import.check(input).await.map_err(failure)?
+        import.check(head.chain(input)).await.map_err(failure)?
     } else {
-        let client = remote.connect().await?;
-        let outcome = import.run(&client, input, &remote.transfer(&asked.rate)).await;
+        let (client, options) = (remote.connect().await?, remote.transfer(&asked.rate));
+        let is_file = input.metadata().await.is_ok_and(|found| found.is_file());
+        let back = SeekFrom::Current(-(head.len() as i64));
+        let outcome = match is_file && input.seek(back).await.is_ok() {
+            true => import.run_file(&client, input, &options).await,
+            false => import.run(&client, head.chain(input), &options).await,
+        };
         let has_no_keys = match &outcome {
             Ok(imported) => imported.keys == 0,
             Err(stopped) => stopped.keys == 0 && matches!(stopped.cause, Cause::Input(_)),
