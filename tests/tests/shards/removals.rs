@@ -18,6 +18,12 @@ fn a_removal_that_leaves_too_few_replicas_has_to_ask_for_them_and_the_shortfall_
         let ran = cli::run(&cluster.node(0).endpoint(), line.split(' '));
         assert!(ran.code != 0 && ran.stderr.contains("--replicas 2"), "{line}: {}", ran.stderr);
     }
+    for line in
+        ["node remove node3", "node remove node3 --dry-run", "shard remove-replica shard_0 node3"]
+    {
+        let ran = cli::run(&cluster.node(0).endpoint(), line.split(' ').chain(["--replicas", "5"]));
+        assert!(ran.code == 2 && ran.stderr.contains("cannot be 5"), "{line}: {ran:?}");
+    }
     for target in ["/admin/node/node3", "/admin/shard/shard_0/replica/node3"] {
         assert_eq!(cluster.request(1, "DELETE", target, "").status, 409, "{target}");
     }

@@ -50,6 +50,13 @@ impl MetaState {
             }
             _ => return Ok(()),
         };
+        if let Some(accepted) = accepted.filter(|accepted| accepted.get() as usize > REPLICAS) {
+            let message = format!(
+                "cannot {request}: --replicas (`replicas` in the API) accepts fewer replicas than the \
+                 usual {REPLICAS}, so it cannot be {accepted}; leave it out, or give 1 to {REPLICAS}"
+            );
+            return Err(MetaError::Invalid { field: "replicas", message });
+        }
         super::begin::check(self, request.clone())?;
         let wanted = REPLICAS.min(before);
         if left >= accepted.map_or(wanted, |accepted| wanted.min(accepted.get() as usize)) {
