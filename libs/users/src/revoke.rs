@@ -12,10 +12,14 @@ impl User {
     pub fn without(&self, name: &str, less: &User) -> Result<User, String> {
         let mut left = self.clone();
         let missing = left.remove(less);
-        if let Some(access) = Roles::of(&left).still_allowed(less) {
+        let covering =
+            |(wider, alone): (String, User)| Some((wider, Roles::of(&alone).still_allowed(less)?));
+        let is_covered = Roles::of(&left).still_allowed(less).is_some();
+        if is_covered && let Some((wider, access)) = left.each_role().into_iter().find_map(covering)
+        {
             return Err(format!(
-                "nothing was revoked, because {name} could still {access} through a wider role: \
-                 revoke that one too"
+                "nothing was revoked, because {name} could still {access} through the wider role \
+                 {wider}: revoke that one too"
             ));
         }
         missing.map_or(Ok(left), |right| {
@@ -24,6 +28,28 @@ impl User {
                  roles and their keyspaces"
             ))
         })
+    }
+
+    /// Each role's name, and a user who has only that role.
+    fn each_role(&self) -> Vec<(String, User)> {
+        let nothing = User::default;
+        let everywhere = [
+            ("admin", self.admin, User { admin: true, ..nothing() }),
+            ("backup", self.backup, User { backup: true, ..nothing() }),
+            ("monitor", self.monitor, User { monitor: true, ..nothing() }),
+        ];
+        let held = everywhere.into_iter().filter(|(_, is_held, _)| *is_held);
+        let mut all = Vec::from_iter(held.map(|(role, _, user)| (role.to_owned(), user)));
+        let default =
+            Grants { read: self.read.clone(), write: self.write.clone(), ..Grants::default() };
+        let named = self.keyspaces.iter().map(|(name, grants)| (name.as_str(), grants));
+        for (keyspace, grants) in named.chain([(DEFAULT_KEYSPACE, &default)]) {
+            all.extend(grants.each_role().map(|(role, alone)| {
+                let keyspaces = [(keyspace.to_owned(), alone)].into();
+                (format!("{role} in {keyspace}"), User { keyspaces, ..nothing() })
+            }));
+        }
+        all
     }
 
     /// Returns the first of the rights that the user did not have.
@@ -52,6 +78,22 @@ impl User {
         }
         self.keyspaces.retain(|_, grants| *grants != Grants::default());
         missing.into_iter().flatten().next()
+    }
+}
+
+impl Grants {
+    fn each_role(&self) -> impl Iterator<Item = (String, Grants)> {
+        let nothing = Grants::default;
+        let admin = self.admin.then(|| ("admin".to_owned(), Grants { admin: true, ..nothing() }));
+        let backup =
+            self.backup.then(|| ("backup".to_owned(), Grants { backup: true, ..nothing() }));
+        let write = self.write.iter().map(move |prefix| {
+            (format!("write {prefix:?}"), Grants { write: [prefix.clone()].into(), ..nothing() })
+        });
+        let read = self.read.iter().map(move |prefix| {
+            (format!("read {prefix:?}"), Grants { read: [prefix.clone()].into(), ..nothing() })
+        });
+        admin.into_iter().chain(backup).chain(write).chain(read)
     }
 }
 

@@ -108,7 +108,7 @@ fn roles_are_granted_and_revoked_and_a_mistake_does_not_pass_for_a_revocation() 
     shop.ok("put orders/1 tea");
     shop.says("user list", 5, "admin");
 
-    root.says("user revoke shop --write orders/1", 2, "wider role");
+    root.says("user revoke shop --write orders/1", 2, r#"wider role write "orders/" in default"#);
     root.says("user revoke shop --write order/", 2, r#"does not have write "order/""#);
     root.says("user revoke shop --read sold/", 2, r#"does not have read "sold/""#);
     let mistyped = r#"{"roles": {"keyspaces": {"default": {"write": ["orders/", "order/"]}}}}"#;
