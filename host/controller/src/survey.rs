@@ -228,7 +228,7 @@ impl Survey {
         if matches!(source.record.phase, Phase::Restoring { is_sealed: false, .. }) {
             return Err(format!(
                 "the replica of shard {name} on node {from} stopped in the middle of a restore: \
-                 rebuild the shard from another replica, or delete it with force"
+                 rebuild the shard from another replica, or delete it with --force (`force` in the API)"
             ));
         }
         let lacks = without(&self.shard.slots, &source.record.slots);

@@ -44,7 +44,8 @@ pub(crate) fn resume(at: &Attempt<'_>, delete: &Delete, stage: Stage, reply: Rep
             ChangeOutcome::Refused(Refusal::NotEmpty, _) => {
                 let name = &delete.shard;
                 undone(format!(
-                    "shard {name} is not empty: delete it with force to lose its data and messages"
+                    "shard {name} is not empty: to lose its data and messages, delete it with \
+                     --force (`force` in the API)"
                 ))
             }
             ChangeOutcome::Refused(Refusal::Unsettled, _) => settle(at, delete.group),

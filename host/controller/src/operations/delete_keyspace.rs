@@ -92,7 +92,7 @@ fn close_next(at: &Attempt<'_>, delete: &DeleteKeyspace) -> Next {
     if !delete.is_all_closed(copy, operation) {
         let reason = format!(
             "keyspace {} cannot be checked for data, because some of its slots have no known shard: \
-             delete it with force",
+             delete it with --force (`force` in the API)",
             delete.name
         );
         return give_up(at, reason);
@@ -139,8 +139,8 @@ fn stopped(
         ChangeOutcome::StaleEpoch => wait(format!("shard {name} changed meanwhile")),
         ChangeOutcome::Refused(Refusal::NotEmpty, _) => {
             let reason = format!(
-                "keyspace {} is not empty (shard {name} has data): delete it with force to lose its \
-                 data and messages",
+                "keyspace {} is not empty (shard {name} has data): to lose its data and messages, \
+                 delete it with --force (`force` in the API)",
                 delete.name
             );
             give_up(at, reason)
@@ -163,7 +163,7 @@ fn do_without(at: &Attempt<'_>, delete: &DeleteKeyspace, survey: &Survey) -> Nex
     if delete.step == DeleteKeyspaceStep::Close {
         let reason = format!(
             "keyspace {} cannot be checked for data, because shard {name} is unavailable: try again \
-             later, or delete it with force",
+             later, or delete it with --force (`force` in the API)",
             delete.name
         );
         return give_up(at, reason);

@@ -80,7 +80,7 @@ pub enum NotCarriedOver {
     /// The new plugin is a different one and exports no `migrate`.
     #[error(
         "the shard has data of plugin {from}, and {to} exports no `migrate` to carry it over: \
-         activate it on an empty shard, or with force if it can live with that data"
+         activate it on an empty shard, or with --force if it can live with that data"
     )]
     Foreign {
         /// The plugin whose data it is.

@@ -17,6 +17,11 @@ fn roles_end_with_their_keyspace_and_come_back_only_with_its_restore() {
     let status =
         |node: &_, user: &Caller| send(node, &user.token, "GET /ks/shop/kv/key", "").status;
 
+    let refused = root.run("keyspace delete shop");
+    assert!(
+        format!("{}{}", refused.text(), refused.stderr).contains("with --force"),
+        "{refused:?}"
+    );
     root.ok("keyspace delete shop --force");
     assert!(!root.ok("user list").contains("in shop"));
     old.says("status", 5, "monitor");
