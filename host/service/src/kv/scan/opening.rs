@@ -245,7 +245,8 @@ fn lost_state(agreement: Agreement) -> ServiceError {
              from the start, or after the last key if that does not matter"
         }
         Agreement::AllWrites => {
-            "the read of one moment was interrupted, and keys may have been written since: start it again"
+            "the read of one moment was interrupted, and keys may have been written since: start it \
+             again. If a proxy limits the time of a stream, connect past it, or use `backup create`"
         }
     })
 }
