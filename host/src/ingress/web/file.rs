@@ -202,12 +202,20 @@ impl Reader<'_> {
             None => vec!["aud".to_owned()],
         };
         let name = text(section.required("issuer")?)?;
+        let audiences = each(Some(section.required("audience")?), text)?;
+        // Keycloak puts this audience into the tokens of all clients of a realm.
+        let is_shared = name.contains("/realms/") && audiences.iter().any(|one| one == "account");
+        if is_shared && audience_claims.iter().any(|claim| claim == "aud") {
+            let rule = "the audience \"account\" admits every client of the realm: set audience to the \
+                        ids of your clients, and audience-claim to \"azp\"";
+            return Err(at(value, rule));
+        }
         let own_prefix = section.get("id-prefix").map(string).transpose()?;
         Ok(Issuer {
             id_prefix: own_prefix.unwrap_or_default().to_owned(),
             has_own_prefix: own_prefix.is_some(),
             name,
-            audiences: each(Some(section.required("audience")?), text)?,
+            audiences,
             audience_claims,
             claims: each(section.get("claims"), text)?,
             keys: Arc::new(keys),

@@ -110,7 +110,6 @@ impl Reload {
             let refresh = Arc::clone(keys).refresh(name.clone(), Arc::clone(&web.generation));
             self.fetches.spawn_on(refresh, &self.runtime);
         }
-        warn_of_shared_audiences(&sites);
         web.sites.store(Arc::new(sites));
         web.entries.store(entries);
         web.generation.fetch_add(1, Ordering::Release);
@@ -122,18 +121,6 @@ impl Reload {
             (true, true) => {}
         }
         Ok(())
-    }
-}
-
-/// Keycloak puts the audience `account` into the tokens of all clients of a realm.
-fn warn_of_shared_audiences(sites: &Sites) {
-    for Issuer { name, audiences, .. } in sites.values().flat_map(|site| &site.issuers) {
-        if name.contains("/realms/") && audiences.iter().any(|audience| audience == "account") {
-            tracing::warn!(
-                "the audience \"account\" of issuer {name:?} admits every client of the realm: set \
-                 audience to your client's id, and audience-claim to \"azp\""
-            );
-        }
     }
 }
 

@@ -94,13 +94,13 @@ fn a_file_of_keys_is_told_its_own_fault() {
 }
 
 #[test]
-fn the_audience_of_all_clients_of_a_realm_gets_a_warning() {
-    let site = Site::start(WebFile::new(&format!(
+fn the_audience_of_all_clients_of_a_realm_is_refused() {
+    let issuer = format!(
         "[[keyspaces.a.issuers]]\nissuer = 'https://a.example/realms/a'\naudience = 'account'\n\
          secret = {SECRET:?}"
-    )));
-    let is_logged = || site.node.stderr().contains("admits every client").then_some(());
-    wait_for("the warning", PATIENCE, is_logged);
+    );
+    assert!(check(&WebFile::new(&issuer), "").contains("admits every client"));
+    assert_eq!(check(&WebFile::new(&format!("{issuer}\naudience-claim = 'azp'")), ""), "");
 }
 
 #[test]
