@@ -69,6 +69,14 @@ impl Folder {
             let bucket =
                 Bucket::of(path, options).map_err(|problem| Error::invalid(path, problem))?;
             folder.store = Arc::new(bucket);
+        } else if path
+            .to_string_lossy()
+            .split_once('/')
+            .is_some_and(|(first, _)| first.ends_with(':'))
+        {
+            let problem = "only s3://BUCKET/PREFIX names a bucket: for a local folder of this name, \
+                           begin the path with ./";
+            return Err(Error::invalid(path, problem));
         }
         Ok(folder)
     }

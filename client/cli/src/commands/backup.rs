@@ -43,7 +43,7 @@ pub async fn backup(
 ) -> Result {
     let summaries = match command {
         BackupCommand::Create(create) => {
-            let options = creating(remote, printer, &create)?;
+            let options = creating(remote, &create)?;
             match create.every {
                 Some(interval) => {
                     return until_signal(back_up_every(
@@ -97,17 +97,11 @@ fn accessing(remote: &Remote, access: &Access, rate: &Rate) -> Result<Options> {
 }
 
 /// The options of `backup create`.
-fn creating(remote: &Remote, printer: &Printer, create: &CreateBackup) -> Result<Options> {
+fn creating(remote: &Remote, create: &CreateBackup) -> Result<Options> {
     if let Some(name) = remote.keyspace.as_ref().filter(|_| create.all_keyspaces) {
         return Err(Failure::BadUsage(format!(
             "--all-keyspaces cannot be used with --keyspace {name}: leave one out"
         )));
-    }
-    let dir = create.dir.to_string_lossy();
-    if dir.contains(":/") && !is_in_bucket(create) {
-        printer
-            .progress
-            .warn(&format!("{dir} is a local folder: only s3://BUCKET/PREFIX names a bucket"));
     }
     let options = accessing(remote, &create.access, &create.rate)?;
     let default = if create.no_pause { Duration::ZERO } else { backup::MAX_PAUSE };

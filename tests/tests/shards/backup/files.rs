@@ -109,3 +109,15 @@ async fn a_backup_and_a_restore_are_no_faster_than_their_rate() {
         assert!(began.elapsed() >= Duration::from_millis(1900), "{command:?}");
     }
 }
+
+#[test]
+fn a_url_of_another_kind_is_not_taken_for_a_local_folder() {
+    let node = Node::start();
+    for url in ["gs://bucket/daily", "s3:/bucket"] {
+        let mut client = std::process::Command::new(raft_kv_tests::binary("raft-kv-client"));
+        client.args(["--endpoints", &node.endpoint(), "backup", "create", url]);
+        let output = client.current_dir(node.folder()).output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(2) && said.contains("only s3://"), "{url}: {said}");
+    }
+}
