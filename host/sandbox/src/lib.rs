@@ -97,6 +97,7 @@ mod read_cost;
 mod recent;
 mod reset;
 mod residents;
+mod run_ends;
 mod sections;
 mod seed;
 mod split;
@@ -138,6 +139,7 @@ pub use prepared::Prepared;
 pub use recent::{LogLine, RecentLines};
 #[doc(hidden)]
 pub use residents::{Residents, WORKFLOW_CACHE_BYTES};
+pub use run_ends::RunEnd;
 pub use sections::{
     custom_section, has_named_timers, manifest_of, takes_caller, uses_messages,
     with_custom_section, with_version,
