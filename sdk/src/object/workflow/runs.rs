@@ -22,7 +22,7 @@ use crate::object::machine::{key_text, split};
 use crate::object::rows::Address;
 use crate::object::{Error, ErrorKind, Methods, added, json};
 use crate::timers::Scope;
-use crate::{Context, Failure, QueryContext, Response, codes};
+use crate::{Context, Failure, QueryContext, Response};
 
 const MAX_NAME_BYTES: usize = 256;
 /// Leaves room in the keys of all rows that a run will need.
