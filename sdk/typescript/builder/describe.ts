@@ -19,6 +19,7 @@ import { Fault, type Project, fault, isCode, reached, setting, walk } from "./pr
 import { Races } from "./races.js";
 import { Schemas, isRequired } from "./schemas.js";
 import { Signals } from "./signals.js";
+import { slips } from "./slips.js";
 import { VisitorSurvey } from "./visitors.js";
 import { notListed, unlisted, warnings } from "./warnings.js";
 import { WorkflowSurvey, refuseAsync } from "./workflows.js";
@@ -85,6 +86,7 @@ export class Describer {
       $defs: this.schemas.definitions,
       $caller: this.hasCaller || this.visitors.hasMarks,
     };
+    for (const slip of slips(this.project, classes, workflows)) this.faults.add(slip);
     if (this.faults.size > 0) throw new Fault([...this.faults].join("\n"));
     for (const warning of warnings(this.project, classes)) console.error(warning);
     return description;

@@ -2,9 +2,9 @@
 
 import ts from "typescript";
 
+import { changedBy } from "./forgotten.js";
 import { type Project, fault, reached, warn } from "./project.js";
 import { isAsync, isPromise } from "./syntax.js";
-import { changedBy } from "./warnings.js";
 
 const REMEDY = "`wf.signal(name, { timeout })`, or `wf.onSignal` with `wf.until`";
 const TAKES = "after losing this race, a function still awaits its signal, and can take a value that nothing reads";
