@@ -112,8 +112,8 @@ pub mod __private {
     #[cfg(target_arch = "wasm32")]
     pub use super::dynamic::exports;
     pub use super::dynamic::{
-        CX, Dynamic, exists, insert, method, object_type, row, row_parts, row_type, scan, table,
-        take_member, warn, write_member,
+        CX, Dynamic, exists, insert, is_own_work, method, object_type, row, row_parts, row_type,
+        scan, table, take_member, warn, write_member,
     };
     pub use super::index::{
         IndexDefinition, IndexMember, IndexReader, json_members, member_value, typed_members,
@@ -127,16 +127,15 @@ pub mod __private {
     pub use super::pending::{Declare, Part, convert_pending};
     pub use super::post::{Post, fail, post, post_http};
     pub use super::reply::{Callback, NoReply, Posted, Reply, Takes, typed_outcome};
-    pub use super::table::LostEdit;
     pub use super::times::read_time;
     pub use super::to::Own;
     pub use super::unknown::Type;
     pub use super::workflow::__private as workflow;
     pub use crate::timers::Scope;
 
-    /// Facts about types, and warnings.
+    /// Facts about types.
     pub mod probe {
-        pub use crate::object::probe::{Otherwise, Probe, UnsortedNames, Warn, has};
+        pub use crate::object::probe::{Misordered, Otherwise, Probe, UnsortedNames};
     }
 
     /// The visitor of the running call.

@@ -301,7 +301,7 @@ impl<M: StateMachine> TestHost<M> {
             place,
             generation: self.generation,
             fuel_limit: self.fuel_limit,
-            seed: seed(place),
+            seed: if what == "query" { crate::random::NO_SEED } else { seed(place) },
             input,
             key: if has_client { &self.key } else { &[] },
             caller: self.caller.as_deref().filter(|_| has_client),

@@ -15,7 +15,7 @@ use syn::{
 };
 
 use self::returned::Returned;
-use crate::{documentation, lost_edits, private, probe, refuse, sandbox, take, used_fields};
+use crate::{documentation, private, refuse, take, used_fields};
 
 struct Method {
     ident: Ident,
@@ -33,7 +33,6 @@ struct Method {
     arguments: Vec<(Ident, Type)>,
     /// Its result's type, as a `Result`.
     outcome: Returned,
-    attributes: Vec<syn::Attribute>,
 }
 
 pub fn expand(options: Tokens, item: &mut ItemImpl) -> syn::Result<Tokens> {
@@ -75,10 +74,6 @@ pub fn expand(options: Tokens, item: &mut ItemImpl) -> syn::Result<Tokens> {
     );
     let children = workflows::children(object, &workflows);
     let descriptions = descriptions.chain(workflows.iter().map(workflows::describe));
-    let mut warnings = Tokens::from_iter([lost_edits::warnings(item), sandbox::warnings(item)]);
-    warnings.extend(methods.iter().chain(&workflows).map(|method| {
-        probe::check(object, [&item.attrs, &method.attributes], method.outcome.warning())
-    }));
     if !workflows.is_empty() {
         shields::add(item);
     }
@@ -89,8 +84,6 @@ pub fn expand(options: Tokens, item: &mut ItemImpl) -> syn::Result<Tokens> {
         (quote!(()), Some(exports(object)))
     };
     Ok(quote! {
-        #warnings
-
         impl ::raft_kv_sdk::object::Methods for #object {
             const METHODS: &[#private::Method<Self>] = &[#(#rows),*];
             #[cfg(not(target_arch = "wasm32"))]
@@ -268,7 +261,6 @@ impl Method {
             takes_cx,
             arguments,
             outcome,
-            attributes: function.attrs.clone(),
         })
         .and_then(web::prepare)
         .map(Some)
@@ -301,7 +293,7 @@ impl Method {
         let personal = web::personal(self, block);
         let call =
             quote!(object.#ident(#cx #answer #request #(_arguments.argument::<#types>(#names)?),*));
-        let call = outcome.convert(call, self.writes);
+        let call = outcome.convert(call);
         let settled = (!self.writes).then(|| match used_fields::of(block, ident) {
             Some(fields) => quote!(#private::require_settled(Some(&[#(#fields),*]))?;),
             None => quote!(#private::require_settled(None)?;),

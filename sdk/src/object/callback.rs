@@ -3,6 +3,7 @@
 //! A callback's method and arguments are a row of the object, so `cx.delete()` cancels it. The row's id is
 //! random, so that a new object of the same key gets none of its predecessor's answers.
 
+use super::arguments::Arguments;
 use super::machine::{self, Kind, key_text};
 use super::rows::{self, Address};
 use super::{Error, ErrorKind, Methods, added, call, json};
@@ -68,7 +69,7 @@ pub(super) fn run<O: Methods>(
         let message = format!("{object}: its callback {} no longer exists", name.escape_ascii());
         Error::named(ErrorKind::NotFound, "unknown_method", message)
     })?;
-    machine::run(scope, method, arguments, (context, Some(context)))
+    machine::run(scope, method, Arguments::stored(arguments), (context, Some(context)))
 }
 
 /// Removes a callback that will never run.

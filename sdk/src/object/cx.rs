@@ -85,7 +85,7 @@ impl Cx {
     }
 
     /// Deletes the object with its tables and timers, when the method has ended without an error.
-    /// That cancels its callbacks and delayed messages. Its other messages still go.
+    /// That cancels its callbacks and delayed messages. Its other messages still go. A later write fails the call.
     pub fn delete(&self) {
         call::with(|call| call.is_deleted.set(true));
     }
@@ -209,7 +209,7 @@ impl<O: 'static> Scheduled<O> {
         let (mut command, name) = (Writer::new(method), &*self.timer.name);
         call::with(|call| {
             call.require_owner::<O>("the timer's method");
-            call.note_write();
+            call.require_alive();
             call.check(arguments(&mut command).and_then(|()| {
                 check_timer(call.reader, call.object, name)?;
                 let key = call.object.row(rows::CALLS, name)?;

@@ -70,6 +70,11 @@ pub fn exists() -> bool {
     call::with(|call| call.exists.get())
 }
 
+/// Whether a version of this plugin wrote the running call's arguments.
+pub fn is_own_work() -> bool {
+    super::arguments::is_own_work()
+}
+
 /// Logs a warning with the running call's key and method.
 pub fn warn(problem: &str) {
     call::with(|call| call.warn(problem));

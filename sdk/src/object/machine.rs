@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::added::{self, AddedType};
+use super::arguments::Arguments;
 use super::call::Running;
 use super::describe::Description;
 use super::index::{self, IndexDefinition};
@@ -35,12 +36,6 @@ pub trait Object: Sized {
     const NAMES: &[&str] = &[];
     #[doc(hidden)]
     const ADDED: &[AddedType] = &[];
-    /// The names of the methods that read its indexes.
-    #[doc(hidden)]
-    const __INDEX_READERS: &[&str] = &[];
-    /// For each field, its name if it is an integer of more than 32 bits.
-    #[doc(hidden)]
-    const __WIDE_FIELDS: &[&str] = &[];
     /// Whether it has `workflows = 2`.
     #[doc(hidden)]
     const __ACCEPTS_RULES: bool = false;
@@ -410,7 +405,13 @@ pub(super) fn call<O: Methods>(
         );
         return Err(Error::named(ErrorKind::Invalid, "not_a_query", message).into());
     }
-    run(scope, method, arguments, access).map_err(for_caller)
+    let is_own_work = is_own_message::<O>;
+    run(scope, method, Arguments { json: arguments, is_own_work }, access).map_err(for_caller)
+}
+
+fn is_own_message<O: Methods>(context: &QueryContext<'_>) -> bool {
+    O::TAKES_MAIL
+        && matches!(context.origin(), Some(Origin::Message(Sender { keyspace: None, .. })))
 }
 
 pub(super) fn on_timer<O: Methods>(
@@ -437,7 +438,7 @@ pub(super) fn on_timer<O: Methods>(
         let message = format!("its method {} no longer exists", name.escape_ascii());
         Failure::new(codes::UNREADABLE, message)
     })?;
-    match run(scope, method, arguments, (context, Some(context))) {
+    match run(scope, method, Arguments::stored(arguments), (context, Some(context))) {
         Err(failure) if failure.message.starts_with(OUTBOX_FULL) => Err(failure),
         Err(failure) => Err(Failure::new(failure.code, Error::from(failure).message())),
         Ok(_) => Ok(()),
@@ -463,10 +464,7 @@ fn callable<'m, O: Methods>(
     let (name, arguments) = split(message);
     let is_callable = |method: &&Method<O>| match method.kind {
         Kind::Query | Kind::Command => true,
-        Kind::Handler => {
-            O::TAKES_MAIL
-                && matches!(context.origin(), Some(Origin::Message(Sender { keyspace: None, .. })))
-        }
+        Kind::Handler => is_own_message::<O>(context),
         Kind::Timer | Kind::Callback | Kind::Webhook => false,
     };
     let methods = || O::methods(scope.name).iter();
@@ -502,16 +500,17 @@ pub(super) fn stored_fields(row: &[u8]) -> Result<Members<'_>, Failure> {
 pub(super) fn run<O: Methods>(
     scope: &'static Scope,
     method: &Method<O>,
-    arguments: &[u8],
+    Arguments { json, is_own_work }: Arguments<'_>,
     (reader, writer): Access<'_, '_>,
 ) -> Result<Response, Failure> {
-    let mut arguments = Members::parse(arguments)
+    let mut arguments = Members::parse(json)
         .map_err(|error| json::invalid(format!("the arguments are no JSON object: {error}")))?;
     arguments.check_names(scope.name, method.name, method.arguments)?;
     let key = reader.key();
     let writer = writer.filter(|_| method.kind != Kind::Query);
-    let call =
+    let mut call =
         Running::new::<O>((reader, writer), Address { scope, key: key_text(&key)? }, method.name);
+    call.is_own_work = is_own_work;
     call.run(|| {
         let row_key = call.object.fields()?;
         let row = reader.get(&row_key);

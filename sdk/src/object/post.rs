@@ -38,7 +38,7 @@ pub fn post(post: Post<'_>) -> Result<(), Failure> {
     let post = Post { payload: &wire::outgoing(post.to, post.payload), ..post };
     call::with(|call| {
         if post.reply.is_some() || post.time_ms.is_some() {
-            call.note_write();
+            call.require_alive();
         }
         match post.time_ms {
             Some(time_ms) => schedule(call.writer(), call.object, post, time_ms),

@@ -145,10 +145,6 @@ impl<K: Key, V: Data> Table<K, V> {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated = "this edit is lost, since it changes a copy of the row: use `edit(&key)`, or `insert` the copy"]
-    pub fn __edit_of_a_copy(&self) {}
-
     fn at<R>(
         &self,
         key: &(impl KeyBytes + ?Sized),
@@ -190,24 +186,13 @@ pub(super) fn put(
     value: &[u8],
     of: Type<'_>,
 ) -> Result<(), Failure> {
-    call.note_write();
+    call.require_alive();
     let stored = value.contains(&b'{').then(|| call.reader.get(key)).flatten();
     let merged = stored.and_then(|stored| of.keep_unknown(&stored, value));
     let value = merged.as_ref().map_or(value, String::as_bytes);
     index::before_write(call, table, key, Some(value))?;
     rows::put(call.writer(), key, value)
 }
-
-/// The warnings of `#[methods]`.
-pub trait LostEdit {
-    /// Does not warn, since the field is no table.
-    fn __edit_of_a_copy(&self) {}
-    /// Warns.
-    #[deprecated = "this edit is lost: `cx.delete()` deletes the object when the method ends"]
-    fn __edit_after_delete(&self) {}
-}
-
-impl<T> LostEdit for T {}
 
 /// A row that is being changed: see [`Table::edit`].
 pub struct Edit<'t, V: Data> {
@@ -228,14 +213,17 @@ impl<V: Data> Deref for Edit<'_, V> {
 
 impl<V: Data> DerefMut for Edit<'_, V> {
     fn deref_mut(&mut self) -> &mut V {
-        self.is_changed = true;
+        if !std::mem::replace(&mut self.is_changed, true) {
+            call::with(|call| call.require_alive());
+        }
         &mut self.value
     }
 }
 
 impl<V: Data> Drop for Edit<'_, V> {
     fn drop(&mut self) {
-        if self.is_changed {
+        // A guard may outlive a later `cx.delete()`.
+        if self.is_changed && !call::with(|call| call.is_deleted.get()) {
             call::with(|call| call.check(write(call, self.name, &self.key, &self.value)));
         }
     }

@@ -4,7 +4,9 @@
 
 mod agenda;
 mod agreement;
+mod arguments;
 mod caller;
+mod compiles;
 mod config;
 mod gradual;
 mod host;
@@ -24,6 +26,5 @@ mod turns;
 mod typed;
 mod types;
 mod unreadable;
-mod warnings;
 mod web;
 mod workflows;

@@ -27,7 +27,6 @@ pub struct Desk {
 }
 
 #[methods]
-#[allow(deprecated)]
 impl Desk {
     pub fn add(&mut self, sum: i64) -> Worded<i64> {
         self.cash += sum;
@@ -113,10 +112,11 @@ const SENT: [&str; 4] = ["event", "keyspace", "body", "result"];
 #[test]
 fn an_error_behind_an_alias_changes_nothing() {
     let mut desks = TestObjects::<Desk>::new();
-    assert_eq!(desks.at("a").solvent(), Ok(Err("too poor".into())));
+    assert_eq!(desks.at("a").solvent(), Err(Error::new(Precondition, "too poor")));
     assert_eq!(desks.at("a").add(10), Ok(Ok(10)));
     assert_eq!(desks.at("a").add(-50), Err(Error::new(Precondition, "too poor")));
     assert!(desks.transact(|tx| Ok((tx.at("a").add(5)?, tx.at("b").add(-5)?))).is_err());
+    assert!(desks.transact(|tx| Ok((tx.at("a").add(5)?, tx.at("b").solvent()?))).is_err());
     assert_eq!(desks.at("a").solvent(), Ok(Ok(10)));
 }
 
@@ -142,7 +142,7 @@ fn a_value_that_json_would_lose_fails_the_call() {
         refused("none", place, "`Some(None)`");
     }
     assert!(desks.at("a").mean().unwrap_err().message().contains("NaN"));
-    assert_eq!(desks.at("a").solvent(), Ok(Err("too poor".into())));
+    assert_eq!(desks.at("a").solvent(), Err(Error::new(Precondition, "too poor")));
 }
 
 #[test]

@@ -31,6 +31,8 @@ interface Host {
   log(level: number, line: string): void;
   /** Logs a warning with the call's key and method. */
   warn(problem: string): void;
+  /** Whether a version of this plugin wrote the call's arguments, as it does for a timer or a message. */
+  isOwnWork(): boolean;
   /** Whether the object was stored before the call. */
   exists(): boolean;
   /** A bit for each source of time or entropy that was used since the last look. */

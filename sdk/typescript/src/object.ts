@@ -18,7 +18,7 @@ import { guardInitialValues, refuseRandomness } from "./initial.js";
 import { parse, stringify } from "./json.js";
 import type { Messages } from "./messages.js";
 import type { Options } from "./steps.js";
-import { LATE_WRITE, warn } from "./strict.js";
+import { LATE_WRITE } from "./strict.js";
 import { type Binding, Table, addTable, requireTable, storeEdits } from "./table.js";
 import type { Visitors } from "./visitors.js";
 import { keepShapes } from "./warm.js";
@@ -105,8 +105,7 @@ export class ObjectType {
         run,
         cx: method.$context ? cx : undefined,
         input,
-        // A timer that another version has set would be retried for ever, and a callback would fail.
-        parameters: parameters.map(({ name, check }) => parameter(name, check, method.timer || input !== undefined)),
+        parameters: parameters.map(({ name, check }) => parameter(name, check)),
         result: { plan: result.plan, write: (value) => checkedJson(result, value, wrongType("the result")) },
         errors: method.errors.map(({ name }) => name),
       };
@@ -141,7 +140,7 @@ export class ObjectType {
   }
 }
 
-function parameter(name: string, check: Check, allowsUnknownMembers: boolean): Codec {
+function parameter(name: string, check: Check): Codec {
   const read = (json?: string): unknown => {
     const unknown: string[] = [];
     let copy: unknown;
@@ -154,10 +153,10 @@ function parameter(name: string, check: Check, allowsUnknownMembers: boolean): C
       if (!(error instanceof SyntaxError || error instanceof RangeError)) throw error;
       throw new InvalidArgument(`the argument "${name}" is nested too deeply`);
     }
-    if (unknown[0] !== undefined) {
-      const problem = `the argument "${name}" has the unknown member ${JSON.stringify(unknown[0].slice(0, 60))}`;
-      if (allowsUnknownMembers) warn(problem);
-      else throw new InvalidArgument(problem);
+    // No caller could correct the timer or the message of another version.
+    if (unknown[0] !== undefined && !host.isOwnWork()) {
+      const member = JSON.stringify(unknown[0].slice(0, 60));
+      throw new InvalidArgument(`the argument "${name}" has the unknown member ${member}`);
     }
     return copy;
   };

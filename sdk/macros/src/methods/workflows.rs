@@ -54,7 +54,7 @@ pub(super) fn members(block: &ItemImpl, workflows: &[Method]) -> Option<Tokens> 
     let arms = workflows.iter().map(|workflow| {
         let (Method { ident, name, outcome, .. }, names) = (workflow, workflow.names());
         let types = workflow.arguments.iter().map(|(_, kind)| kind);
-        let result = outcome.convert(quote!(future.await), true);
+        let result = outcome.convert(quote!(future.await));
         quote! {
             #name => {
                 let wf = ::raft_kv_sdk::object::workflow::Workflow::__new::<Self>(&[#(#names),*]);

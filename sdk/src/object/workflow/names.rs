@@ -20,10 +20,7 @@ impl Parent {
 
 /// Removes a run of the running call's object if it has ended, and says so.
 pub fn forget(name: &str) -> Result<bool, Failure> {
-    call::with(|call| {
-        call.note_write();
-        remove_if(call.writer(), RunId { object: call.object, name }, |_| true)
-    })
+    call::with(|call| remove_if(call.writer(), RunId { object: call.object, name }, |_| true))
 }
 
 /// Makes room for a child, if an earlier step of the same parent began the ended run of its name.

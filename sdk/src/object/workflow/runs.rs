@@ -159,7 +159,7 @@ fn change(
 }
 
 fn defer(call: &Running<'_, '_>, run: RunId<'_>, journal: &mut Journal) -> Result<(), Failure> {
-    call.note_write();
+    call.require_alive();
     run.put(call.writer(), journal)?;
     let mut due = call.due_runs.borrow_mut();
     if !due.iter().any(|name| name == run.name) {

@@ -98,7 +98,12 @@ fn edits_are_stored_or_refused_and_a_rollback_keeps_unknown_members() {
     LATER_CALLS.iter().for_each(|(words, part)| expect(words, &call(&format!("a {words}")), part));
     assert_eq!((call("a identity"), call("a trial")), (identity, call("a trial")));
 
+    // Its timer fails until the rollback.
+    call(r#"planned plan order={"address":"away","lines":[{"sku":"late","count":1}]}"#);
+
     run("plugin rollback state");
+    let has_fired = || run("object show planned --table orders").contains("late").then_some(());
+    wait_for("the later version's timer", Duration::from_secs(120), has_fired);
     expect("rollback", &call("a trial"), "no method");
     call("a reorder");
     let shown = cli::run(&endpoint, "--output json --keyspace state object show a".split(' '));
