@@ -24,6 +24,7 @@ mod backend {
     fn fill(bytes: &mut [u8]) -> Result<(), getrandom02::Error> {
         #[cfg(feature = "objects")]
         if crate::object::workflow::__private::fill_random(bytes) {
+            crate::object::__private::note_drawn(bytes);
             return Ok(());
         }
         let seed = crate::imports::Backend::new().seed();
@@ -33,6 +34,8 @@ mod backend {
         let is_query = seed == crate::random::NO_SEED;
         assert!(!is_query || bytes.len() == HASHER_KEYS_LEN, "{}", crate::random::NO_ENTROPY);
         super::fill(seed, STREAM.fetch_add(1, Ordering::Relaxed), bytes);
+        #[cfg(feature = "objects")]
+        crate::object::__private::note_drawn(bytes);
         Ok(())
     }
 

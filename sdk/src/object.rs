@@ -53,6 +53,7 @@ mod delete;
 mod describe;
 mod dynamic;
 mod error;
+mod gist;
 mod index;
 mod initial;
 mod inspect;
@@ -107,6 +108,7 @@ pub mod __private {
     pub use super::added::{AddedType, Emits};
     pub use super::arguments::has_long_number;
     pub use super::callback::{is_from_endpoint, outcome};
+    pub use super::cause::note_drawn;
     pub use super::cx::{HasTimerAttribute, Scheduled};
     pub use super::describe::Description;
     #[cfg(target_arch = "wasm32")]

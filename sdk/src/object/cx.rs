@@ -71,6 +71,7 @@ impl Cx {
                 crate::entropy::fill(call.reader.seed(), stream, &mut bytes);
             });
         }
+        cause::note_drawn(&bytes);
         uuid::Builder::from_random_bytes(bytes).into_uuid()
     }
 
@@ -214,7 +215,7 @@ impl<O: 'static> Scheduled<O> {
                 check_timer(call.reader, call.object, name)?;
                 let key = call.object.row(rows::CALLS, name)?;
                 call.object.scope.set(call.writer(), name, self.time_ms)?;
-                cause::draw(call.writer(), call.object, name);
+                cause::keep(call.writer(), call.object, name);
                 rows::put(call.writer(), &key, &command.finish())
             }))
         });

@@ -264,6 +264,8 @@ impl<O: Methods> StateMachine for Objects<O> {
         {
             return super::delete::on_delete::<O>(context, rest);
         }
+        let _acting =
+            if const { added::uses::<O>().mail } { cause::handle(context, command) } else { None };
         if const { added::uses::<O>().mail } && O::__pending().is_some() {
             return route::<O>((context, Some(context)), &wire::incoming(context, command)?);
         }
@@ -429,7 +431,7 @@ pub(super) fn on_timer<O: Methods>(
     if workflow::sweep::expire(context, object, name, &command)? {
         return Ok(());
     }
-    let _firing = cause::fire(context, object, name);
+    let _acting = cause::fire(context, object, name);
     let (name, arguments) = split(&command);
     let mut commands = O::methods(scope.name)
         .iter()

@@ -115,15 +115,16 @@ fn on_start<O: Methods>(
     context: &Context<'_>,
     run: RunId<'_>,
     parent: Parent,
-    start: &[u8],
+    stamped: &[u8],
 ) -> Result<(), Failure> {
-    let start = wire::incoming(context, start)?;
+    let start = wire::incoming(context, stamped)?;
     let (workflow, arguments) = split(&start);
     let workflow = key_text(workflow)?.rsplit('.').next().unwrap_or_default();
     Running::new::<O>((context, Some(context)), run.object, workflow).run(|| {
         names::free_for_child(context, run, &parent)?;
         let mut journal = runs::new_journal(context, run, workflow, key_text(arguments)?.trim())?;
         journal.parent = Some(parent);
+        journal.inherit(stamped);
         super::turns::ask(context, run, &mut journal, false)?;
         run.save(context, &mut journal, None, false)
     })

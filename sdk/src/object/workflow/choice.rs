@@ -165,6 +165,7 @@ impl Replay {
         }
         let entry = reading(|at| self.turn().journal.whole_entry(at, step))?;
         let (time_ms, ending) = entry.end.ok_or_else(|| mismatch("a step lacks its outcome"))?;
+        self.add_salt(entry.salt);
         Ok(self.settle(step, time_ms, ending))
     }
 
@@ -277,6 +278,7 @@ impl Replay {
             found.extend(kept.map(|(arrival, value)| (arrival, *step, name.clone(), value)));
         }
         let Some((_, step, name, value)) = found.into_iter().min() else { return Ok(None) };
+        self.add_salt(journal.salt_of(&name, &value, self.turn().decision.now_ms));
         let turn = self.turn_mut();
         *turn.taken.entry(name).or_default() += 1;
         turn.taken_bytes += value.len();

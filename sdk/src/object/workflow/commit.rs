@@ -6,6 +6,7 @@ use super::children;
 use super::decision::{Decision, End, Letter, Seen};
 use super::entry::{Ending, Kind};
 use super::journal::{Journal, MAX_RUN_BYTES, MAX_STEPS, Resend, Status, Turns};
+use super::keys::Salting;
 use super::resume::Resume;
 use super::store::{RunId, recall_key};
 use super::sweep;
@@ -50,7 +51,16 @@ pub(super) fn commit(
             Seen::Cancelled => Ending::Cancelled,
             Seen::Due | Seen::Answer => Ending::due(kind),
         };
-        journal.change(at, step, |entry| entry.end.replace((now_ms, ending)).is_none())?;
+        let salt = match &ending {
+            Ending::Done(Some(value)) if why == Seen::Signal => {
+                journal.salt_of(&name, &value.0, now_ms)
+            }
+            _ => 0,
+        };
+        journal.change(at, step, |entry| {
+            entry.salt = salt;
+            entry.end.replace((now_ms, ending)).is_none()
+        })?;
     }
     for (step, ending) in refused {
         journal.answer(at, step, ending, None)?;
@@ -58,6 +68,9 @@ pub(super) fn commit(
     letters.into_iter().try_for_each(|letter| send(context, run, journal, letter))?;
     recalled.into_iter().try_for_each(|step| recall(context, run, journal, step))?;
     warn_at_half(context, run, journal, first);
+    if decision.is_salted {
+        journal.salting = Salting::Used;
+    }
     let turns = &mut journal.turns;
     (turns.nonce, turns.is_cut, turns.strike) = (decision.nonce, decision.is_cut, decision.strike);
     journal.owes_cancel = decision.owes_cancel;
@@ -146,7 +159,7 @@ fn restart(
     let next = Journal::new(context, "", raw("the JSON of its arguments", arguments)?);
     let old = std::mem::replace(journal, next);
     let idle_restarts = if old.step_count() == 0 { old.turns.idle_restarts + 1 } else { 0 };
-    journal.seed = old.next_seed();
+    journal.follow(&old);
     let Journal { mut summary, id, signals, owes_cancel, turns, pages, parent, .. } = old;
     summary.held = None;
     (journal.summary, journal.signals) = (summary, signals);

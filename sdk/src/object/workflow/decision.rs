@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::entry::Entry;
-use super::journal::{Counts, Strike};
+use super::journal::{Counts, Strike, is_default};
 use super::store::parse;
 use crate::object::{json, post::Target};
 use crate::{Failure, codes};
@@ -65,6 +65,9 @@ pub(super) struct Decision {
     /// The end of the first sleep.
     pub(super) due_ms: Option<u64>,
     pub(super) is_calling: bool,
+    /// Whether the function has drawn a random number after a signal.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) is_salted: bool,
     /// Whether steps are left for the next decision.
     pub(super) is_cut: bool,
     /// Whether the run needs another turn, even without a new input.

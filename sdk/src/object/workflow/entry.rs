@@ -17,6 +17,8 @@ pub(super) enum Kind {
     /// No step. An older SDK quotes this name in its error.
     #[serde(rename = "this run needs a plugin that was built with SDK 0.3 or later")]
     Seal,
+    #[serde(rename = "this run needs a plugin that was built with SDK 0.4 or later")]
+    NewerSeal,
 }
 
 #[derive(Clone, Deserialize, Serialize)]
@@ -43,6 +45,9 @@ pub(super) struct Entry {
     /// The last response to a request whose outcome is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) last_response: Option<Data>,
+    /// What its signal adds to the source of the run's random numbers.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) salt: u32,
     /// Its attempts, and the error of the last that failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) tried: Option<(u32, String)>,
@@ -122,6 +127,7 @@ impl Entry {
             end,
             is_long,
             last_response,
+            salt: 0,
             tried,
         }
     }
@@ -184,7 +190,9 @@ impl Entry {
             Kind::Sleep if self.method.is_empty() => "a sleep".to_owned(),
             Kind::Sleep => "a wait for a condition".to_owned(),
             Kind::Signal => format!("a wait for the signal {:?}", shown(&self.target)),
-            Kind::Patch | Kind::Seal => format!("the patch {:?}", shown(&self.target)),
+            Kind::Patch | Kind::Seal | Kind::NewerSeal => {
+                format!("the patch {:?}", shown(&self.target))
+            }
         }
     }
 

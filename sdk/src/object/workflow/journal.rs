@@ -13,6 +13,7 @@ use serde_json::value::RawValue;
 
 use super::children::Parent;
 use super::entry::{Ending, Entry, Kind};
+use super::keys::Salting;
 use super::pages::Pages;
 use super::resume::Resume;
 use super::store::parse;
@@ -72,8 +73,10 @@ pub(super) struct Journal {
     pub(super) summary: Summary,
     /// Part of its callbacks' tokens, so that a later run of this name gets none of its answers.
     pub(super) id: u64,
-    /// The source of its random numbers. No query shows it.
+    /// The source of its [keys and random numbers](super::keys). No query shows it.
     pub(super) seed: [u64; 4],
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) salting: Salting,
     /// The time of its start, or of its last restart.
     pub(super) began_ms: u64,
     pub(super) arguments: Box<RawValue>,
@@ -223,6 +226,7 @@ impl Journal {
             summary,
             id,
             seed,
+            salting: Salting::Off,
             began_ms: now_ms,
             arguments,
             steps,
@@ -240,7 +244,7 @@ impl Journal {
 
     pub(super) fn read(row: &[u8]) -> Result<Self, Failure> {
         let mut journal: Self = parse(row)?;
-        journal.steps.pop_if(|last| last.kind == Kind::Seal);
+        journal.steps.pop_if(|last| matches!(last.kind, Kind::Seal | Kind::NewerSeal));
         Ok(journal)
     }
 
@@ -250,10 +254,12 @@ impl Journal {
             || self.parent.is_some()
             || !self.turns.trapped.is_empty()
             || self.steps.iter().any(Entry::is_new_kind);
-        self.steps.extend((is_new && self.is_running()).then(|| Entry::new(Kind::Seal, "")));
+        let is_newer = self.salting == Salting::Used;
+        let seal = if is_newer { Some(Kind::NewerSeal) } else { is_new.then_some(Kind::Seal) };
+        self.steps.extend(seal.filter(|_| self.is_running()).map(|kind| Entry::new(kind, "")));
         let mut row = Vec::with_capacity(1024);
         let written = json::write(&mut row, "the journal", self);
-        self.steps.pop_if(|last| last.kind == Kind::Seal);
+        self.steps.pop_if(|last| Some(last.kind) == seal);
         written.map(|()| row)
     }
 
@@ -292,14 +298,6 @@ impl Journal {
             self.turns.since_ms = now_ms;
         }
         self.summary.held = Some(cut(cause).replace('\n', ": "));
-    }
-
-    /// The seed after a restart. It follows from this one, so that a restore keeps the later causes too.
-    pub(super) fn next_seed(&self) -> [u64; 4] {
-        let (mut seed, mut random) = ([0; 32], [[0; 8]; 4]);
-        seed.copy_from_slice(self.seed.map(u64::to_le_bytes).as_flattened());
-        entropy::fill(seed, u64::MAX, random.as_flattened_mut());
-        random.map(u64::from_le_bytes)
     }
 
     /// The end of the first sleep.

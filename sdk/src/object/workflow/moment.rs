@@ -30,9 +30,9 @@ pub fn is_replaying() -> bool {
 /// Draws a workflow's random bytes. Outside of one it gives `false`.
 pub fn fill_random(bytes: &mut [u8]) -> bool {
     let Some(moment) = MOMENT.get() else { return false };
-    let mut seed = [0; 32];
-    seed.copy_from_slice(moment.seed.map(u64::to_le_bytes).as_flattened());
-    crate::entropy::fill(seed, moment.stream, bytes);
+    let mut seed = moment.seed;
+    seed[3] ^= super::keys::use_salt();
+    crate::entropy::fill(super::keys::bytes(seed), moment.stream, bytes);
     MOMENT.set(Some(Moment { stream: moment.stream + 1, ..moment }));
     true
 }

@@ -13,6 +13,7 @@ use super::choice::Waits;
 use super::decision::{Decision, End, Letter};
 use super::entry::Entry;
 use super::journal::{Journal, MAX_VALUE_BYTES};
+use super::keys::Keys;
 use super::moment::{MOMENT, Moment};
 use super::pages::Reader;
 use super::runs::{Code, MAX_RESTARTS};
@@ -68,7 +69,7 @@ pub(super) struct Replay {
     pub(super) begun: usize,
     /// The outcomes that the function has seen.
     pub(super) seen: usize,
-    time_ms: u64,
+    pub(super) time_ms: u64,
     /// New steps that no decision has taken yet, and the bytes of their messages.
     pub(super) backlog: VecDeque<(Entry, Option<Letter>)>,
     pub(super) backlog_bytes: usize,
@@ -76,8 +77,7 @@ pub(super) struct Replay {
     cancels: u64,
     pub(super) calls: BTreeMap<usize, Call>,
     pub(super) waits: Waits,
-    /// How many steps of each likeness it has begun.
-    pub(super) alike: BTreeMap<u64, u64>,
+    pub(super) keys: Keys,
     pub(super) patches: Vec<(usize, String)>,
     /// The patches that the function has asked for.
     pub(super) asked_patches: Vec<String>,
@@ -126,7 +126,7 @@ pub fn resumable(
 impl Replay {
     pub(super) fn new(name: &str) -> Box<Self> {
         let (turn, resume, begun, seen, time_ms, backlog, backlog_bytes) = Default::default();
-        let (calls, waits, alike, patches, asked_patches, shields) = Default::default();
+        let (calls, waits, keys, patches, asked_patches, shields) = Default::default();
         let (ignores_cancel, edited, place, end, fault) = Default::default();
         Box::new(Self {
             name: name.to_owned(),
@@ -140,7 +140,7 @@ impl Replay {
             cancels: 0,
             calls,
             waits,
-            alike,
+            keys,
             patches,
             asked_patches,
             shields,

@@ -103,7 +103,9 @@ pub(super) fn new_journal(
     }
     let what = "the JSON of a run's arguments";
     check_len(what, arguments, MAX_VALUE_BYTES)?;
-    Ok(Journal::new(context, workflow, raw(what, arguments.to_owned())?))
+    let mut journal = Journal::new(context, workflow, raw(what, arguments.to_owned())?);
+    journal.take_cause(context, run.name);
+    Ok(journal)
 }
 
 /// Starts a run of the running call's object. Its function begins when the method has returned.

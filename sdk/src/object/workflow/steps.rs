@@ -69,6 +69,7 @@ impl Replay {
             if old.code == source_hash() {
                 return Err(mismatch(what + NOT_DETERMINISTIC));
             }
+            self.note_edit(new);
             self.edited.get_or_insert(what);
         }
         self.begun = step + 1;
@@ -108,24 +109,16 @@ impl Replay {
     ) -> Result<usize, Failure> {
         let (step, is_shielded) = (self.next_number(), self.shields_calls());
         let is_recorded = self.repeat(&entry)?.is_some();
-        let earlier = *self.alike.entry(entry.likeness()).and_modify(|it| *it += 1).or_default();
+        let identity = self.identify(&entry, message);
         let is_http = entry.kind == Kind::Http;
         self.calls.insert(step, Call { is_http, is_shielded, stop: None });
         let turn = self.turn();
-        // It counts the steps that are alike, since a step's number and its arguments can differ after a restore.
-        // Another keyspace would not answer a repeat, and the run needs the answer.
-        let cause = || match message.to {
-            Destination::Keyspace(_) => Vec::new(),
-            _ => {
-                let seed = turn.journal.seed.map(u64::to_le_bytes);
-                [seed.as_flattened(), &earlier.to_le_bytes(), entry.method.as_bytes()].concat()
-            }
+        let parts = |token: &[u8], from: &[u8]| {
+            self.parts(identity, &entry, message.with_sender(from).with_token(token))
         };
-        let letter = || Letter {
-            step: Some(step),
-            to: message.to.into(),
-            parts: [message.key.into(), message.payload.into(), cause()],
-        };
+        let to = message.to;
+        let letter =
+            || Letter { step: Some(step), to: to.into(), parts: self.with_token(step, parts) };
         if is_recorded {
             let is_due = turn.journal.turns.trapped.get(&step) == Some(&Resend::Due);
             let bytes = || turn.decision.letters.iter().map(|it| it.parts[1].len()).sum::<usize>();

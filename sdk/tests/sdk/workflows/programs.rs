@@ -1,5 +1,6 @@
 //! Drawn programs, whose inputs arrive at drawn moments: also between a turn and the storing of its decision.
 
+mod keys;
 mod shard;
 
 use std::cell::RefCell;
@@ -28,7 +29,7 @@ pub enum Op {
     Child(u32, Box<Op>),
 }
 
-#[object(workflows = 2)]
+#[object(with(keys::Biller), workflows = 2)]
 pub struct Player {
     effects: Vec<String>,
 }
