@@ -2,6 +2,7 @@
 //! the handle for tests, and the module's exports.
 
 mod mail;
+mod races;
 mod returned;
 mod shields;
 mod unmarked;
@@ -75,6 +76,7 @@ pub fn expand(options: Tokens, item: &mut ItemImpl) -> syn::Result<Tokens> {
     let children = workflows::children(object, &workflows);
     let descriptions = descriptions.chain(workflows.iter().map(workflows::describe));
     if !workflows.is_empty() {
+        races::check(item)?;
         shields::add(item);
     }
     let (of, exports) = if is_added {

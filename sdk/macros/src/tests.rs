@@ -27,6 +27,20 @@ fn mistakes_in_a_method_are_named() {
         ("#[workflow] pub async fn buy(wf: Workflow) {}", "`cx.start`"),
         ("#[workflow] async fn buy(wf: Workflow, all: HashSet<u8>) {}", "`BTreeSet`"),
         ("#[workflow] async fn buy(wf: Workflow) { rand::rng(); }", "`wf.random()`"),
+        (
+            "#[workflow] async fn f(wf: Workflow) { race(wf.sleep(t), wf.http(a).post(p, b)); }",
+            "can still take effect",
+        ),
+        (
+            "#[workflow] async fn f(wf: Workflow) { let a = Self::g(wf); race(a, wf.signal(s)); }
+             async fn g(wf: Workflow) { let api = wf.http(a); api.delete(p).await; }",
+            "can still take effect",
+        ),
+        (
+            "#[workflow] async fn f(wf: Workflow) { race(wf.child(k, n).g(), wf.sleep(t)); }
+             #[workflow] async fn g(wf: Workflow) { wf.http(a).put(p, b).await; }",
+            "can still take effect",
+        ),
         ("pub async fn wait(&self) {}", "cannot be async"),
         ("pub fn any<T>(&self, value: T) {}", "cannot be generic"),
         ("pub fn größe(&self) {}", "ASCII"),

@@ -54,6 +54,7 @@ mod listing;
 pub(super) mod moment;
 mod names;
 mod pages;
+mod races;
 mod replay;
 pub(super) mod resume;
 pub(crate) mod runs;

@@ -5,6 +5,7 @@ mod children;
 mod held;
 mod long;
 mod programs;
+mod races;
 mod resumes;
 mod signals;
 mod upgrades;

@@ -100,6 +100,9 @@ impl<T> Drop for Step<T> {
     fn drop(&mut self) {
         if !self.is_taken {
             listen(self.number, Listener::Absent);
+            if TASK.with_borrow(|task| task.wakers.contains_key(&self.number)) {
+                replay::attempt(|replay| replay.check_abandoned(self.number));
+            }
             TASK.with_borrow_mut(|task| match task.settled.remove(&self.number) {
                 Some(settled) => settled.disregard(),
                 None => _ = task.dropped.insert(self.number),
@@ -167,6 +170,9 @@ pub enum Winner<A, B> {
 }
 
 /// Waits for one of two steps or `async` blocks, and drops the other. Pass `&mut step` to keep it.
+///
+/// A sleep or a signal must not drop a request that can change something, since that could still take effect. The
+/// build refuses such a race, or else it holds the run.
 pub async fn race<A: Future, B: Future>(first: A, second: B) -> Winner<A::Output, B::Output> {
     let (mut first, mut second) = (pin!(first), pin!(second));
     poll_fn(|context| match first.as_mut().poll(context) {

@@ -33,7 +33,24 @@ const RACES: &[(&str, &str)] = &[
         "static async h(wf: Workflow) { const seen: 1[] = [], note = () => seen.push(1); await Promise.race([wf.signal('go').then(note)]); }",
         "never sets `seen`",
     ),
+    (
+        "static async i(wf: Workflow) { await Promise.race([wf.http('api', { deadline: 1 }).post('/'), wf.sleep(1)]); }",
+        GOES_ON,
+    ),
+    (
+        "static async j(wf: Workflow) { await Promise.any([wf.child('c', Cart.i), wf.signal('go')]); }",
+        GOES_ON,
+    ),
+    (
+        "static async k(wf: Workflow) { const p = wf.http('api').put('/'); if (!(await Promise.race([p, wf.sleep(1)]))) return; await p; }",
+        GOES_ON,
+    ),
+    (
+        "static async l(wf: Workflow) { const p = wf.http('api').put('/'); if (await Promise.race([p, wf.sleep(1)])) return (await p).status; return 0; }",
+        GOES_ON,
+    ),
 ];
+const GOES_ON: &str = "error: a request that loses this race can still take effect";
 const TAKES: &str = "a function still awaits its signal";
 
 const SWALLOWS: &str = "warning: this `catch` also takes a cancellation";
@@ -52,10 +69,6 @@ const MISTAKES: &[(&str, &str)] = &[
         "another type",
     ),
     ("static async o(wf: Workflow) { await wf.signal<2>('n', { timeout: 1 }); }", "another type"),
-    (
-        "static async p(wf: Workflow) { await Promise.race([wf.http('api').post('/'), wf.sleep(1)]); }",
-        "`wf.http(name, { deadline })`",
-    ),
     (
         "static async q(wf: Workflow) { for (;;) try { return await wf.sleep(1); } catch {} }",
         SWALLOWS,

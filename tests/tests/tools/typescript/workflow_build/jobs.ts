@@ -216,7 +216,10 @@ export default class Job {
       return sum;
     };
     await Promise.race([wf.signal("leave").then(count), wf.sleep(1)]);
-    await Promise.race([wf.http("api", { deadline: 1 }).post("/"), wf.sleep(1)]);
+    await Promise.race([api.get("/"), wf.sleep(1)]);
+    const pool = [api.post("/a"), api.post("/b")];
+    await Promise.race([...pool, wf.sleep(1)]);
+    await Promise.allSettled(pool);
     await Promise.any([api.get("/a"), wf.sleep(1).then(() => api.get("/b"))]);
     const slow = api.post("/");
     if (!(await Promise.race([slow, wf.sleep(1)]))) await api.post("/still-working");
