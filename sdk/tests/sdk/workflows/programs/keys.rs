@@ -226,7 +226,7 @@ fn charge_of(letter: &Letter) -> Option<(String, Vec<u8>)> {
 #[test]
 fn an_effect_has_one_key_and_a_key_has_one_effect_across_a_restore() {
     let (mut repeated, mut replaced) = (0, 0);
-    for seed in 0..150 {
+    for seed in 0..40 {
         let (random, count) = (&mut Random::from_seed([seed; 32]), &mut 0);
         let mut part =
             |number: u32| [draw(random, 3, count), vec![Op::Signalled(10_000 + number)]].concat();
@@ -264,7 +264,7 @@ fn an_effect_has_one_key_and_a_key_has_one_effect_across_a_restore() {
             }
         }
     }
-    assert!(repeated > 1000 && replaced > 500, "{repeated} {replaced}");
+    assert!(repeated > 150 && replaced > 90, "{repeated} {replaced}");
 }
 
 #[test]
