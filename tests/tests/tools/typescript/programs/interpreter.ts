@@ -27,6 +27,7 @@ async function inTurn(operations: Operation[] | undefined, line: Line, perform: 
 class Interpreter {
   readonly trace: string[] = [];
   private readonly branches: Promise<void>[] = [];
+  private readonly losers: (() => Promise<void>)[] = [];
   private heard = 0;
   private shields = 0;
   private hasCaughtCancellation = false;
@@ -51,8 +52,14 @@ class Interpreter {
         const holds = await wf.until(() => this.heard > before, operation.amount ? options.timeout : undefined);
         return void this.trace.push(`until ${holds}`);
       }
-      case "race_signal":
-        return this.took(await Promise.race([wf.signal<Int>("value"), ...this.beginRace(operation)]));
+      case "race_signal": {
+        const signal = wf.signal<Int>("value");
+        const branches = this.beginRace(operation);
+        const value = await Promise.race([signal, ...branches]);
+        // The build has to see that the losers are awaited.
+        this.losers.push(async () => void (await Promise.allSettled(branches)));
+        return this.took(value);
+      }
       default:
         return this.perform(operation, line, (one, on) => this.anything(one, on));
     }
@@ -61,6 +68,7 @@ class Interpreter {
   /** Waits for the branches that lost, which may begin further ones. */
   async settle(): Promise<void> {
     while (this.branches.length > 0) await Promise.allSettled(this.branches.splice(0));
+    for (const settle of this.losers.splice(0)) await settle();
   }
 
   async drain(): Promise<void> {
