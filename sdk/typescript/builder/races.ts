@@ -86,7 +86,7 @@ export class Races {
     const uses = (code: ts.Node, variable: ts.Node | undefined): boolean =>
       variable !== undefined &&
       within(code).some((one) => ts.isIdentifier(one) && project.symbolAt(one) === project.symbolAt(variable));
-    const later = within(owner).filter((one) => one.pos >= race.end);
+    const later = within(owner).filter((one) => one.pos >= race.end && (precedes(race, one) || precedes(one, race)));
     const awaits = later
       .filter((one) => ts.isAwaitExpression(one) || ts.isReturnStatement(one))
       .filter((one) => uses(one, name) && !within(one).some(isRace));
@@ -174,7 +174,7 @@ function isExit(node: ts.Node | undefined): boolean {
   return node !== undefined && (ts.isReturnStatement(node) || ts.isThrowStatement(node));
 }
 
-/** Whether code can run before an exit leaves its function: on the way to it, or in a `finally` around it. */
+/** Whether code can run on the way to `exit`, or in a `finally` around it. */
 function precedes(code: ts.Node, exit: ts.Node): boolean {
   if (code.pos >= exit.end)
     return ts.findAncestor(exit, (it) => ts.isTryStatement(it) && within(it.finallyBlock).includes(code)) !== undefined;
