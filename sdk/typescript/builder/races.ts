@@ -110,7 +110,8 @@ export class Races {
     if (!ts.isCallExpression(node) || !ts.isPropertyAccessExpression(node.expression)) return undefined;
     const { name } = node.expression;
     const isRequest =
-      this.project.namesMember(name, name.text, ["HttpSteps"]) && isPromise(this.project.checker.getTypeAtLocation(node));
+      this.project.namesMember(name, name.text, ["HttpSteps"]) &&
+      isPromise(this.project.checker.getTypeAtLocation(node));
     return isRequest ? name.text : undefined;
   }
 
