@@ -37,12 +37,15 @@
 //! The function can be replayed from its start at any time, so it must depend only on its arguments and on
 //! [`Workflow`]. `docs/workflows.md` is the manual.
 
+mod branches;
 pub(super) mod bugs;
+mod cancellation;
 mod children;
 mod choice;
 mod commit;
 mod convert;
 mod decision;
+mod earlier;
 mod entry;
 mod executor;
 mod futures;
@@ -115,9 +118,13 @@ fn source_hash() -> u32 {
 #[doc(hidden)]
 pub mod __private {
     pub use super::SourceHash;
+    pub use super::branches::{Branch, Guard};
+    pub use super::cancellation::{
+        Shield, cancel_step, catch_shield, ignore_cancel, lingers, restart, shield, shield_wait,
+    };
     pub use super::choice::{Listener, Settled, listen, next, release};
     pub use super::decision::End;
-    pub use super::executor::{Guard, Start, arguments, drive, in_method, json};
+    pub use super::executor::{Start, arguments, drive, in_method, json};
     pub use super::handle::{Awaited, Child, HasWorkflows};
     pub use super::listing::{Run, state};
     pub use super::moment::{fill_random, is_replaying};
@@ -125,7 +132,6 @@ pub mod __private {
     pub use super::replay::{blame, bug, fault, mismatch, resumable};
     pub use super::runs::{cancel, signal, start};
     pub use super::steps::{
-        NEVER, Shield, call, cancel_again, child, http, ignore_cancel, last_response, name,
-        patched, shield, sleep, until, wait,
+        NEVER, call, child, http, last_response, name, patched, sleep, until, wait,
     };
 }

@@ -2,6 +2,7 @@
 
 mod cancels;
 mod children;
+mod cleanup;
 mod held;
 mod long;
 mod programs;
@@ -229,7 +230,7 @@ fn force_ends_a_run_without_its_code_and_no_message_can_cancel() -> Result {
     assert!(shop.query(br#"$run.Order {"key":"7","name":"buy/1"}"#).is_err());
     assert_eq!(shop.of::<Order>().cancel("7", "x", true).unwrap_err().name(), "unknown_run");
     shop.of::<Order>().cancel("7", "buy/1", true)?;
-    assert_eq!(ending(&mut shop), json!(["cancelled", "cancelled", [1, 1]]));
+    assert_eq!(ending(&mut shop), json!(["cancelled", "cleanup_interrupted", [1, 1]]));
     assert_eq!(steps(&mut shop), "done done");
     Ok(())
 }

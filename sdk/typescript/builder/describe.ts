@@ -17,6 +17,7 @@ import { indexesOf, tableTypes } from "./indexes.js";
 import { CALLBACK, MessageSurvey } from "./messages.js";
 import { Fault, type Project, fault, isCode, reached, setting, walk } from "./project.js";
 import { Races } from "./races.js";
+import { Restarts } from "./restarts.js";
 import { Schemas, isRequired } from "./schemas.js";
 import { Signals } from "./signals.js";
 import { slips } from "./slips.js";
@@ -135,10 +136,12 @@ export class Describer {
     const { ofMethods, ofWorkflows } = this.workflows.code(owner);
     const signals = new Signals(this.project, this.schemas);
     const races = new Races(this.project, ofWorkflows);
+    const restarts = new Restarts(this.project, ofWorkflows);
     const catches = new Catches(this.project, this.workflows.of(owner));
     for (const node of ofWorkflows) {
       this.attempt(() => races.check(node));
-      catches.check(node);
+      this.attempt(() => catches.check(node));
+      this.attempt(() => restarts.check(node));
       this.attempt(() => this.workflows.checkInWorkflow(node));
       this.attempt(() => signals.noteAwaited(node));
     }

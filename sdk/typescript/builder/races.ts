@@ -200,7 +200,7 @@ function promiseIn(entry: ts.Node): ts.Identifier | undefined {
 }
 
 /** The variables at the start of an assignment's targets, such as `a` in `a.b[c]`. */
-function variablesOf(target: ts.Node): ts.Node[] {
+export function variablesOf(target: ts.Node): ts.Node[] {
   if (ts.isIdentifier(target)) return [target];
   if (ts.isArrayLiteralExpression(target)) return target.elements.flatMap(variablesOf);
   if (ts.isObjectLiteralExpression(target)) return target.properties.flatMap(variablesOf);

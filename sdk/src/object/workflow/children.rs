@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::earlier;
 use super::entry::{Data, Ending};
 use super::journal::{Journal, Problem, Status};
 use super::runs::{self, Token, on_event};
@@ -144,7 +145,9 @@ fn on_ended<O: Methods>(
         let code = codes::OBJECT + ErrorKind::Precondition as u32;
         Ending::Refused(code, Data(format!("{name}: {message}").into()))
     };
-    on_event::<O>(context, (added::scope::<O>(token.of.as_bytes())?, token.name), |run, journal| {
+    let parent = (added::scope::<O>(token.of.as_bytes())?, token.name);
+    earlier::forget(context, parent, &token.encode(), false)?;
+    on_event::<O>(context, parent, |run, journal| {
         let ending = match (status, error) {
             (Some(Status::Done), _) if result.is_empty() => Ending::Done(None),
             (Some(Status::Done), _) => Ending::done(result),

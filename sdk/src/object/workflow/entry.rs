@@ -34,6 +34,9 @@ pub(super) struct Entry {
     pub(super) code: u32,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) is_child: bool,
+    /// Whether it has been asked to stop, or been handed over at a restart.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) is_stopped: bool,
     pub(super) started_ms: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) due_ms: Option<u64>,
@@ -122,6 +125,7 @@ impl Entry {
             hash,
             code,
             is_child,
+            is_stopped: false,
             started_ms,
             due_ms,
             end,

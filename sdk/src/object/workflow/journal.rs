@@ -12,13 +12,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::children::Parent;
-use super::entry::{Ending, Entry, Kind};
+use super::entry::{Data, Ending, Entry, Kind};
 use super::keys::Salting;
-use super::pages::Pages;
+use super::pages::{Pages, Writer};
 use super::resume::Resume;
 use super::store::parse;
+use crate::object::ErrorKind;
 use crate::object::json::{self, shown};
-use crate::{Failure, QueryContext, entropy};
+use crate::{Failure, QueryContext, codes, entropy};
 
 pub(super) const MAX_STEPS: usize = 50_000;
 pub(super) const MAX_RUN_BYTES: usize = 128 << 20;
@@ -26,6 +27,8 @@ pub(super) const MAX_RUN_BYTES: usize = 128 << 20;
 pub(super) const MAX_VALUE_BYTES: usize = 256 * 1024;
 const MESSAGE_BYTES: usize = 1024;
 pub(super) const CANCELLED: &str = "cancelled";
+/// The error of a cancelled run that has not finished its clean-up.
+pub(super) const INTERRUPTED: &str = "cleanup_interrupted";
 
 /// The state of a run.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize, schemars::JsonSchema)]
@@ -85,8 +88,11 @@ pub(super) struct Journal {
     pub(super) order: Vec<usize>,
     /// The names and JSON values of the signals that no step has taken, oldest first.
     pub(super) signals: Vec<(String, String)>,
-    /// Whether a cancellation has yet to reject a step.
+    /// Whether it is cancelled. An older SDK clears this at the first rejection, and the run's later steps then work.
     pub(super) owes_cancel: bool,
+    /// Whether steps from before a restart may be [under way](super::earlier).
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) has_earlier: bool,
     pub(super) result: Option<Box<RawValue>>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) turns: Turns,
@@ -143,8 +149,14 @@ pub(super) struct Turns {
     /// The time to which its timer is set.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) timer_ms: Option<u64>,
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(skip_serializing)]
     pub(super) strike: Strike,
+    /// The [rounds](super::cancellation) of rejections before its last restart.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) rounds: usize,
+    /// The outcomes that the function had seen when it asked for a restart, which waits for its clean-up.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) restarted_at: Option<usize>,
     /// The steps whose children have said that they are held.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) held_children: BTreeSet<usize>,
@@ -175,15 +187,11 @@ pub(super) struct Counts {
     pub(super) cancels: u64,
 }
 
-/// How far a cancellation has got.
-#[derive(Clone, Copy, Default, Deserialize, PartialEq, Serialize)]
+/// How far a cancellation has got under SDK 0.3.
+#[derive(Clone, Copy, Default, Deserialize, PartialEq)]
 pub(super) struct Strike {
-    /// The calls below this number have been asked to stop.
-    pub(super) recalled: usize,
-    /// The awaited sleeps and signals below this number are rejected, once no call is under way.
-    pub(super) doomed: usize,
-    /// The call on which it has been spent.
-    pub(super) spent_on: Option<usize>,
+    /// Above 0 while it has yet to reject waits.
+    doomed: usize,
 }
 
 #[derive(Clone, Copy, Deserialize, PartialEq, Serialize)]
@@ -233,6 +241,7 @@ impl Journal {
             order,
             signals,
             owes_cancel,
+            has_earlier: false,
             result,
             turns: Turns::new(),
             pages,
@@ -245,6 +254,7 @@ impl Journal {
     pub(super) fn read(row: &[u8]) -> Result<Self, Failure> {
         let mut journal: Self = parse(row)?;
         journal.steps.pop_if(|last| matches!(last.kind, Kind::Seal | Kind::NewerSeal));
+        journal.owes_cancel |= journal.turns.strike.doomed > 0;
         Ok(journal)
     }
 
@@ -279,10 +289,34 @@ impl Journal {
         if !self.owes_cancel {
             (self.summary.cancelling, self.owes_cancel) = (true, true);
             self.turns.counts.cancels += 1;
-            self.turns.strike.recalled = 0;
             // The turn under way may end in a hold.
             self.turns.is_asked &= self.summary.held.is_none();
         }
+    }
+
+    /// The ending of a step that was stopped before it had an effect.
+    pub(super) fn stopped(&self) -> Ending {
+        let text = "step_cancelled: the step was cancelled, and had no effect";
+        match self.summary.cancelling {
+            true => Ending::Cancelled,
+            false => {
+                Ending::Refused(codes::OBJECT + ErrorKind::Precondition as u32, Data(text.into()))
+            }
+        }
+    }
+
+    /// Marks a step whose outcome the function has not seen, and says whether it is pending.
+    pub(super) fn mark_stopped(
+        &mut self,
+        at: Writer<'_, '_>,
+        step: usize,
+    ) -> Result<bool, Failure> {
+        let mut is_pending = false;
+        self.change(at, step, |entry| {
+            (is_pending, entry.is_stopped) = (entry.is_pending(), true);
+            true
+        })?;
+        Ok(is_pending)
     }
 
     /// Has the next turn asked for anew, since the last letter may be lost, and send the trapped steps again.
@@ -324,7 +358,7 @@ impl Journal {
     }
 
     pub(super) fn fail(&mut self, now_ms: u64, name: &str, message: &str) {
-        let is_cancelled = self.summary.cancelling && name == CANCELLED;
+        let is_cancelled = self.summary.cancelling && [CANCELLED, INTERRUPTED].contains(&name);
         self.summary.error = Some(Problem { name: shown(name).to_owned(), message: cut(message) });
         self.end(now_ms, if is_cancelled { Status::Cancelled } else { Status::Failed });
     }

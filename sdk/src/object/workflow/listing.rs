@@ -46,7 +46,7 @@ pub struct Run {
 impl Run {
     fn of(journal: &Journal) -> Self {
         let Summary { status, error, .. } = with_error(journal.summary.clone());
-        let result = (status == Status::Done).then(|| journal.result.clone().unwrap_or_default());
+        let result = journal.result.clone().or_else(|| (status == Status::Done).then(Box::default));
         Self { status, result, error }
     }
 
@@ -56,7 +56,7 @@ impl Run {
         self.status
     }
 
-    /// Its result, once it is done.
+    /// Its result, once it is done. A cancelled run has one if its function returned.
     ///
     /// # Errors
     /// If the result is not of this type.

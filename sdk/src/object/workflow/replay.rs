@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
 use std::panic::Location;
 
+use super::cancellation::Cancellation;
 use super::choice::Waits;
 use super::decision::{Decision, End, Letter};
 use super::entry::Entry;
-use super::journal::{Journal, MAX_VALUE_BYTES};
+use super::journal::{CANCELLED, Journal, MAX_VALUE_BYTES};
 use super::keys::Keys;
 use super::moment::{MOMENT, Moment};
 use super::pages::Reader;
@@ -36,9 +37,16 @@ type Resume = Box<dyn FnMut() -> Result<Option<End>, Failure>>;
 /// A call or a request whose outcome the function has not seen.
 pub(super) struct Call {
     pub(super) is_http: bool,
-    pub(super) is_shielded: bool,
+    /// Whether it has been asked to stop, or been handed over at a restart.
+    pub(super) is_stopped: bool,
     /// The message that cancels it, if it is a child.
     pub(super) stop: Option<Letter>,
+}
+
+impl Call {
+    pub(super) fn can_stop(&self) -> bool {
+        !self.is_stopped && (self.is_http || self.stop.is_some())
+    }
 }
 
 /// The state of one turn.
@@ -73,17 +81,13 @@ pub(super) struct Replay {
     /// New steps that no decision has taken yet, and the bytes of their messages.
     pub(super) backlog: VecDeque<(Entry, Option<Letter>)>,
     pub(super) backlog_bytes: usize,
-    /// The run's cancellations at its last turn.
-    cancels: u64,
     pub(super) calls: BTreeMap<usize, Call>,
     pub(super) waits: Waits,
     pub(super) keys: Keys,
     pub(super) patches: Vec<(usize, String)>,
     /// The patches that the function has asked for.
     pub(super) asked_patches: Vec<String>,
-    /// How many blocks of each [`Shield`](super::steps::Shield) are running.
-    pub(super) shields: [u32; 3],
-    pub(super) ignores_cancel: bool,
+    pub(super) cancellation: Cancellation,
     /// The steps that it had begun when it saw a failure, and the position of the first failure since then.
     pub(super) first_failure: Option<(usize, usize)>,
     /// The first recorded step whose message this code would send otherwise.
@@ -126,8 +130,8 @@ pub fn resumable(
 impl Replay {
     pub(super) fn new(name: &str) -> Box<Self> {
         let (turn, resume, begun, seen, time_ms, backlog, backlog_bytes) = Default::default();
-        let (calls, waits, keys, patches, asked_patches, shields) = Default::default();
-        let (ignores_cancel, edited, place, end, fault) = Default::default();
+        let (calls, waits, keys, patches, asked_patches, cancellation) = Default::default();
+        let (edited, place, end, fault) = Default::default();
         Box::new(Self {
             name: name.to_owned(),
             turn,
@@ -137,14 +141,12 @@ impl Replay {
             time_ms,
             backlog,
             backlog_bytes,
-            cancels: 0,
             calls,
             waits,
             keys,
             patches,
             asked_patches,
-            shields,
-            ignores_cancel,
+            cancellation,
             first_failure: None,
             edited,
             place,
@@ -153,10 +155,9 @@ impl Replay {
         })
     }
 
-    /// Whether it can go on as a replay would. That makes a trapped step's message again, and rejects a backlog.
+    /// Whether it can go on as a replay would. That makes a trapped step's message again.
     pub(super) fn suits(&self, journal: &Journal) -> bool {
         !journal.has_resends()
-            && (self.backlog.is_empty() || self.cancels == journal.turns.counts.cancels)
     }
 
     /// The journal must be in the state in which its last decision has left it, but for new inputs.
@@ -166,15 +167,11 @@ impl Replay {
         if self.resume.is_none() {
             self.patches = journal.patches();
         }
-        self.cancels = journal.turns.counts.cancels;
         let decision = Decision {
-            has_more: self.backlog.iter().any(|(entry, _)| entry.end.is_some()),
             base: journal.turns.nonce,
             counts: journal.turns.counts,
             nonce,
             now_ms,
-            owes_cancel: journal.owes_cancel,
-            strike: journal.turns.strike,
             ..Decision::default()
         };
         self.turn = Some(Turn {
@@ -239,6 +236,9 @@ impl Replay {
         let Turn { journal, is_interrupted, .. } = self.turn();
         let is_waiting = *is_interrupted || !self.calls.is_empty() || !self.waits.is_empty();
         let end = match end {
+            None if self.is_overrun() && !is_interrupted => {
+                End::Failed { name: CANCELLED.to_owned(), message: String::new() }
+            }
             None if is_waiting => return Ok(None),
             None => return Err(bug("it awaits something that is no step of `wf`")),
             Some(end) => end,
@@ -270,6 +270,10 @@ impl Replay {
     fn decide(&mut self) -> Decision {
         let (most, mut decision) = (self.turn().most, take(&mut self.turn_mut().decision));
         let mut bytes = 0;
+        if self.may_stop_steps() {
+            self.reject_new_steps();
+            decision.is_cut = self.recall(&mut decision);
+        }
         while decision.steps.len() < most.0
             && bytes < most.1
             && let Some((entry, letter)) = self.backlog.pop_front()
@@ -279,10 +283,14 @@ impl Replay {
             decision.letters.extend(letter);
         }
         self.backlog_bytes -= bytes;
-        decision.is_cut = !self.backlog.is_empty();
+        decision.is_cut |= !self.backlog.is_empty();
+        if !decision.is_cut && matches!(self.end, Some(End::Restart(_))) {
+            decision.is_cut = self.hand_over(&mut decision);
+        }
         if !decision.is_cut {
             (decision.released, decision.end) = (take(&mut self.waits.released), self.end.take());
         }
+        self.judge_cancelled(&mut decision);
         decision.has_more |= decision.is_cut;
         decision.resume_from = self.resume_from();
         (decision.due_ms, decision.is_calling) = (self.waits.next_ms(), !self.calls.is_empty());

@@ -113,6 +113,7 @@ fn resume(context: &Context<'_>, run: RunId<'_>, journal: &mut Journal) -> Resul
                 let is_reopened = had_no_effect && !entry.is_wait();
                 if is_reopened {
                     (entry.end, entry.tried, entry.is_long) = (None, None, false);
+                    entry.is_stopped = false;
                 }
                 is_child = entry.is_child;
                 is_reopened

@@ -8,9 +8,10 @@ use super::bugs::is_trap;
 use super::children::tell_parent;
 use super::commit::{commit, raw};
 use super::decision::{Decision, End};
+use super::earlier;
 use super::entry::{Ending, Kind};
 use super::journal::{
-    CANCELLED, Journal, MAX_RUN_BYTES, MAX_VALUE_BYTES, Resend, Status, Turns, cut,
+    INTERRUPTED, Journal, MAX_RUN_BYTES, MAX_VALUE_BYTES, Resend, Status, Turns, cut,
 };
 use super::store::{RETRY_MS, RunId, TIMER_PREFIX, recall_key};
 use super::turns::{ask, take_at_once};
@@ -226,9 +227,11 @@ pub(crate) fn on_callback<O: Methods>(
 ) -> Result<Response, Failure> {
     let (run, mut news) = ((added::scope::<O>(token.of.as_bytes())?, token.name), String::new());
     let text = |prefix| command.strip_prefix(prefix).map(String::from_utf8_lossy);
-    let mut may_be_recalled = token.step != TURN && text(TRIED).is_none();
+    // Whether this ends a step that the journal no longer has.
+    let mut is_stray = token.step != TURN && text(TRIED).is_none();
+    let is_done = matches!(outcome, Outcome::Done(_));
     on_event::<O>(context, run, |run, journal| {
-        may_be_recalled &= journal.turns.counts.cancels > 0 || journal.id != token.id;
+        is_stray &= journal.id != token.id;
         let (was_held, aside) = (journal.summary.held.is_some(), text(ASIDE));
         let next = match text(TRIED) {
             _ if journal.id != token.id => None,
@@ -259,7 +262,8 @@ pub(crate) fn on_callback<O: Methods>(
         }
         Ok(next)
     })?;
-    if may_be_recalled {
+    if is_stray {
+        earlier::forget(context, run, &token.encode(), is_done)?;
         context.delete(&recall_key(&token.encode()));
     }
     Ok(news.into())
@@ -274,12 +278,16 @@ fn on_answer(
     outcome: Outcome,
 ) -> Result<Option<Next>, Failure> {
     let entry = journal.entry(run.reader(context), step)?;
+    // An older SDK recalls a request without marking it.
+    if entry.kind == Kind::Http && (entry.is_stopped || journal.turns.counts.cancels > 0) {
+        context.delete(&recall_key(&run.token(journal.id, step)));
+    }
     let last_response = matches!(outcome, Outcome::Unknown(_)).then(|| context.last_response());
     let ending = match outcome {
         // It has started.
         Outcome::Done(_) if entry.is_child => return Ok(None),
         Outcome::Refused(Refused { code: RECALLED, .. }) if entry.kind == Kind::Http => {
-            Ending::Cancelled
+            journal.stopped()
         }
         Outcome::Refused(refused)
             if is_trap(&refused) && entry.is_pending() && journal.is_running() =>
@@ -287,11 +295,10 @@ fn on_answer(
             let told = String::from_utf8_lossy(&refused.data);
             let error = entry.tried.as_ref().map_or(&*told, |(_, error)| error);
             let cause = format!("step {}, {}, failed: {error}", step + 1, entry.describe());
+            let is_stopped = entry.is_stopped || journal.owes_cancel;
             journal.hold(context.time_ms(), &cause);
             journal.turns.trapped.insert(step, Resend::Waiting);
-            // A cancellation has to find it anew.
-            journal.turns.strike.recalled = journal.turns.strike.recalled.min(step);
-            return Ok(Some(if journal.owes_cancel { Next::Turn } else { Next::Rest }));
+            return Ok(Some(if is_stopped { Next::Turn } else { Next::Rest }));
         }
         outcome => outcome.into(),
     };
@@ -469,7 +476,12 @@ fn operate<O: Methods>(
         }
         journal.cancel();
         match force {
-            true => give_up(context, run, journal, (CANCELLED, "the run was ended by force")),
+            true => give_up(
+                context,
+                run,
+                journal,
+                (INTERRUPTED, "the run was ended by force, without its clean-up"),
+            ),
             false => Ok(Some(Next::Turn)),
         }
     })?;

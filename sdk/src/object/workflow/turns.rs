@@ -65,6 +65,7 @@ pub(super) fn take_at_once(
         let (mut replay, decided) = replay.run(code, usize::MAX);
         journal = replay.end_turn();
         if let Ok(Some(decision)) = decided
+            && !decision.recalls()
             && !commit(context, run, &mut journal, decision)?
         {
             return Ok(journal);
@@ -188,7 +189,7 @@ fn answer<O: 'static>(
         None if is_busy => KEEP,
         None => 0,
     };
-    let recalls = if decision.recalled.is_empty() { 0 } else { RECALLS };
+    let recalls = if decision.recalls() { RECALLS } else { 0 };
     let mut bytes = [MARK, &[DECIDED, bits | recalls]].concat();
     decision.encode(&mut bytes)?;
     if bits == KEEP {

@@ -25,9 +25,10 @@ impl Job {
     }
 
     #[workflow]
-    async fn stubborn(wf: Workflow, round: u8) {
-        _ = wf.sleep(days(1)).await;
-        _ = wf.sleep(days(1)).await;
+    async fn stubborn(wf: Workflow, round: u32) {
+        for _ in 0..200 {
+            _ = wf.sleep(days(1)).await;
+        }
         wf.restart(round + 1).await
     }
 }
@@ -53,11 +54,9 @@ fn a_cancellation_does_not_win_a_race_against_a_call_under_way() -> Result {
 }
 
 #[test]
-fn each_cancellation_is_delivered_once_also_across_a_restart() -> Result {
-    let mut jobs = begun();
-    assert_eq!(cancel(&mut jobs, "stubborn")?["steps"][1]["status"], "waiting");
-    let run = cancel(&mut jobs, "stubborn")?;
-    assert!(run["arguments"]["round"] == 1 && run["steps"][0]["status"] == "waiting", "{run}");
+fn a_loop_that_ignores_a_cancellation_ends_and_says_so() -> Result {
+    let run = cancel(&mut begun(), "stubborn")?;
+    assert_eq!([&run["status"], &run["error"]["name"]], ["cancelled", "cleanup_interrupted"]);
     Ok(())
 }
 

@@ -109,10 +109,14 @@ pub fn functions(ctx: Ctx<'_>) -> Result<Object<'_>> {
         "listen" => |step: i32, who: usize| {
             workflow::listen(step as usize, [Listener::Absent, Listener::Awaiting, Listener::Handler][who]);
         },
-        "shield" => |kind: usize, is_entered: bool| {
-            workflow::shield([Shield::Catch, Shield::Finally, Shield::Explicit][kind], is_entered);
+        "shield" => |step: i32, shield: usize| {
+            workflow::shield(step as usize, [Shield::None, Shield::Calls, Shield::All][shield]);
         },
-        "cancelAgain" => |step: i32| workflow::cancel_again(step as usize),
+        "shieldWait" => |step: i32| workflow::shield_wait(step as usize),
+        "catchShield" => || workflow::catch_shield() as u8,
+        "cancelStep" => |step: i32| workflow::cancel_step(step as usize),
+        "lingers" => workflow::lingers,
+        "restart" => workflow::restart,
         "isReplaying" => workflow::is_replaying,
         "hold" => |cause: String| workflow::fault(workflow::bug(cause)),
         "blame" => |place: String| workflow::blame(&place),

@@ -34,7 +34,7 @@ export interface Workflow {
   onSignal<Value = void>(name: string, handler: (value: Value) => unknown): void;
   /** Waits until the condition holds. It gives false after the timeout, a delay in milliseconds or a time. */
   until(condition: () => boolean, timeout?: number | Date): Promise<boolean>;
-  /** Runs steps that a cancellation must not separate. A cancellation waits until they have ended. */
+  /** Runs steps that a cancellation must not stop. It does not cover the run's other branches. */
   shield<Result>(work: () => Promise<Result>): Promise<Result>;
   /**
    * Starts a workflow of any class of this plugin as a run of that class, and gives its result. The run has this
@@ -47,9 +47,17 @@ export interface Workflow {
   ): Promise<Result>;
   /** False in a run that passed this place before the code had this call, and otherwise true. */
   patched(name: string): boolean;
+  /**
+   * Stops one step, given the promise that `wf` gave for it. If it has had no effect, it rejects with `StepRefused`,
+   * whose code is `step_cancelled` or `child_cancelled`.
+   */
+  cancel(step: Promise<unknown>): void;
   /** From here on, the run ignores a cancellation unless that is forced. */
   ignoreCancel(): void;
-  /** `return wf.restart(...values)` begins the run again with these arguments and an empty journal. */
+  /**
+   * `return wf.restart(...values)` ends the run's code, and begins it again with an empty journal. The `finally`
+   * blocks around the call and the running handlers finish first, and the arguments include what handlers change.
+   */
   restart(...values: unknown[]): Promise<never>;
 }
 
@@ -116,7 +124,7 @@ export interface RunControl {
   ): void;
   /** Gives a value to the run's `wf.signal(signal)`, now or when it gets there. False if the run has ended. */
   signal(name: string, signal: string, value?: unknown): boolean;
-  /** Has the run's waits or its next step reject with `Cancelled`. False if the run has ended. */
+  /** Has all of the run's steps but its clean-up reject with `Cancelled`. False if the run has ended. */
   cancel(name: string): boolean;
   /** Removes an ended run, so that its name can be started again. False if the run is running or unknown. */
   forget(name: string): boolean;

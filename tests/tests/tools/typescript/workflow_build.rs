@@ -54,7 +54,20 @@ const GOES_ON: &str = "error: a request that loses this race can still take effe
 const TAKES: &str = "a function still awaits its signal";
 
 const SWALLOWS: &str = "warning: this `catch` also takes a cancellation";
+const STALE: &str = "a copy of `n`, which a running handler may still change";
 const MISTAKES: &[(&str, &str)] = &[
+    (
+        "static async x(wf: Workflow, n: number) { wf.onSignal('x', async () => { await wf.sleep(1); n++; }); const m = n + 1; return wf.restart(m); }",
+        STALE,
+    ),
+    (
+        "static async y(wf: Workflow, n: number) { wf.onSignal('y', async () => { await wf.sleep(1); n++; }); const go = (m: number) => wf.restart({ m }.m); return go(n); }",
+        STALE,
+    ),
+    (
+        "static async z1(wf: Workflow) { try { await wf.sleep(1); } finally { void wf.sleep(1); } }",
+        "its block waits for nothing",
+    ),
     ("static async z(wf: Workflow) { if (!wf.until(() => true)) return; }", "always true"),
     ("static async i(wf: Workflow) { wf.until(() => true); }", "write `await`"),
     ("static async j(wf: Workflow) { wf.shield(() => wf.sleep(1)); }", "write `await`"),
