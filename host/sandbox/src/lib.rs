@@ -131,7 +131,7 @@ pub use limits::{
 };
 pub use log::without_log;
 pub use manifest::{Manifest, is_plugin_name};
-pub use memory::{MemoryStorage, Sealed, Writes};
+pub use memory::{MemoryStorage, Sealed, SendGate, Writes};
 pub use module::{ModuleHash, PluginModule, instrumentation_fault, reuses_instances};
 pub use outgoing::Outgoing;
 pub use preload::Preloaded;

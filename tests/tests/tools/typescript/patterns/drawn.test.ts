@@ -53,7 +53,7 @@ test("a drawn program does its work once, and only cleans up after a cancellatio
       assert.ok(input < 2000, program);
       const choice = random(30);
       if (choice < 18) await objects.deliver(1);
-      else if (choice < 24) await objects.runFor(minutes(1));
+      else if (choice < 24) await objects.runFor(minutes(1), { deliver: false });
       else if (choice < 27) await object.give(input);
       else if (choice < 29 && seed % 2 === 1 && (await object.stop())) stoppedAt ??= requests.length;
       // A switch also discards the suspended functions, as a killed leader does.
