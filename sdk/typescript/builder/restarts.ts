@@ -5,10 +5,10 @@
 
 import ts from "typescript";
 
+import { changedBy } from "./forgotten.js";
 import { type Project, fault, reached } from "./project.js";
 import { variablesOf } from "./races.js";
 import { isAwait, isPromise, runsItself } from "./syntax.js";
-import { changedBy } from "./warnings.js";
 
 export class Restarts {
   /** The declarations of the variables that `async` handlers change, and whether they assign the variable itself. */
