@@ -52,6 +52,7 @@ mod decimals;
 mod delete;
 mod describe;
 mod dynamic;
+mod enums;
 mod error;
 mod gist;
 mod index;
@@ -114,9 +115,10 @@ pub mod __private {
     #[cfg(target_arch = "wasm32")]
     pub use super::dynamic::exports;
     pub use super::dynamic::{
-        CX, Dynamic, exists, insert, is_own_work, method, object_type, row, row_parts, row_type,
-        scan, table, take_member, warn, write_member,
+        CX, Dynamic, exists, insert, is_own_work, is_query, method, object_type, row, row_parts,
+        row_type, scan, table, take_member, warn, write_member,
     };
+    pub use super::enums::{name_members, numbered};
     pub use super::index::{
         IndexDefinition, IndexMember, IndexReader, json_members, member_value, typed_members,
     };
@@ -131,7 +133,7 @@ pub mod __private {
     pub use super::reply::{Callback, NoReply, Posted, Reply, Takes, typed_outcome};
     pub use super::times::read_time;
     pub use super::to::Own;
-    pub use super::unknown::Type;
+    pub use super::unknown::{NoTable, replaced};
     pub use super::workflow::__private as workflow;
     pub use crate::timers::Scope;
 

@@ -2,9 +2,11 @@
 //! the handle for tests, and the module's exports.
 
 mod mail;
+mod origins;
 mod races;
 mod returned;
 mod shields;
+mod signals;
 mod unmarked;
 mod web;
 mod workflows;
@@ -67,8 +69,10 @@ pub fn expand(options: Tokens, item: &mut ItemImpl) -> syn::Result<Tokens> {
     let (web, webhooks) = (web::members(&methods), web::in_test(&methods));
     let test_object = quote!(::raft_kv_sdk::testing::TestObject<'a, #object>);
     let (mail, receiver) = (mail::members(&methods), mail::receiver(object, &methods));
-    let (destinations, signals) =
-        (mail::destinations(quote!(#item)), workflows::signals(quote!(#item)));
+    let (destinations, signals) = (
+        mail::destinations(quote!(#item)),
+        (!workflows.is_empty()).then(|| signals::describe(item)),
+    );
     let (replay, starter) = (
         workflows::members(item, &workflows),
         workflows::starter(object, ident, is_added, &workflows),
@@ -79,6 +83,7 @@ pub fn expand(options: Tokens, item: &mut ItemImpl) -> syn::Result<Tokens> {
         races::check(item)?;
         shields::add(item);
     }
+    origins::mark(item);
     let (of, exports) = if is_added {
         narrow_contexts(item);
         (quote!(#object), None)

@@ -3,6 +3,7 @@
 
 use std::any::TypeId;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 
 use super::initial::Draws;
 use super::rows::Address;
@@ -29,6 +30,8 @@ pub(super) struct Running<'c, 'h> {
     pub(super) indexes: super::index::Indexes,
     /// Whether a version of this plugin wrote the arguments. It is a function, since few calls need to know.
     pub(super) is_own_work: fn(&QueryContext<'_>) -> bool,
+    /// The addresses of the fields that have got a new value.
+    pub(super) replaced: RefCell<BTreeSet<usize>>,
     /// The workflow runs that advance when the method has returned.
     pub(super) due_runs: RefCell<Vec<String>>,
 }
@@ -61,6 +64,7 @@ impl<'c, 'h> Running<'c, 'h> {
             draws,
             indexes: Default::default(),
             is_own_work: |_| true,
+            replaced: RefCell::default(),
             due_runs: RefCell::default(),
         }
     }

@@ -1,6 +1,7 @@
 //! Tables: the parts of an object that are read and written row by row.
 
 use std::borrow::Borrow;
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::marker::PhantomData;
 use std::ops::{Bound, Deref, DerefMut, RangeBounds};
@@ -22,12 +23,14 @@ const PAGE_BYTES: usize = 64 * 1024;
 /// A [`TableIndex`](super::TableIndex) gives its rows in another order.
 pub struct Table<K, V> {
     pub(super) name: &'static str,
+    /// Whether the next `insert` gets a copy of its row.
+    takes_back: Cell<bool>,
     types: PhantomData<*const (K, V)>,
 }
 
 impl<K: Key, V: Data> Table<K, V> {
     pub(super) const fn new(name: &'static str) -> Self {
-        Self { name, types: PhantomData }
+        Self { name, takes_back: Cell::new(false), types: PhantomData }
     }
 
     /// A copy of the value of `key`, if it has one. [`edit`](Self::edit) changes the stored one.
@@ -46,17 +49,18 @@ impl<K: Key, V: Data> Table<K, V> {
         self.at(key, |call, key| Ok(call.reader.contains(key))) == Some(true)
     }
 
-    /// Sets `key` to `value`. The members that only another version knows stay, until the row is removed.
+    /// Sets `key` to `value`. The members that only another version knows stay only if `#[methods]` sees that the
+    /// value was read from this row. [`edit`](Self::edit) always keeps them.
     pub fn insert<Q: KeyBytes + ?Sized>(&mut self, key: &Q, value: V)
     where
         K: Borrow<Q>,
     {
-        let mut encoded = Buffer::new();
+        let (mut encoded, is_copy) = (Buffer::new(), self.takes_back.take());
         key.encode_key(&mut encoded);
         self.at(key, |call, key| {
             // A slice is encoded differently from the array that it is borrowed from.
             read_key::<K>(self.name, &encoded)?;
-            write(call, self.name, key, &value)
+            write(call, self.name, key, &value, is_copy)
         });
     }
 
@@ -145,6 +149,11 @@ impl<K: Key, V: Data> Table<K, V> {
         }
     }
 
+    #[doc(hidden)]
+    pub fn __takes_back_a_row(&self) {
+        self.takes_back.set(true);
+    }
+
     fn at<R>(
         &self,
         key: &(impl KeyBytes + ?Sized),
@@ -167,29 +176,29 @@ pub(super) fn read_key<K: Key>(table: &str, mut bytes: &[u8]) -> Result<K, Failu
     })
 }
 
+/// A copy of the stored row keeps its unknown members.
 fn write<V: Data>(
     call: &call::Running<'_, '_>,
     table: &str,
     key: &[u8],
     value: &V,
+    is_copy: bool,
 ) -> Result<(), Failure> {
     let mut bytes = Buffer::new();
     json::write_stored(&mut bytes, table, value)?;
-    Type::with::<V, _>(|of| put(call, table, key, &bytes, of))
+    let stored = (is_copy && bytes.contains(&b'{')).then(|| call.reader.get(key)).flatten();
+    let merged =
+        stored.and_then(|stored| Type::with::<V, _>(|of| of.keep_unknown(&stored, &bytes)));
+    put(call, table, key, merged.as_ref().map_or(&bytes[..], String::as_bytes))
 }
 
-/// Stores a row with the unknown members of the one that it replaces.
 pub(super) fn put(
     call: &call::Running<'_, '_>,
     table: &str,
     key: &[u8],
     value: &[u8],
-    of: Type<'_>,
 ) -> Result<(), Failure> {
     call.require_alive();
-    let stored = value.contains(&b'{').then(|| call.reader.get(key)).flatten();
-    let merged = stored.and_then(|stored| of.keep_unknown(&stored, value));
-    let value = merged.as_ref().map_or(value, String::as_bytes);
     index::before_write(call, table, key, Some(value))?;
     rows::put(call.writer(), key, value)
 }
@@ -224,7 +233,7 @@ impl<V: Data> Drop for Edit<'_, V> {
     fn drop(&mut self) {
         // A guard may outlive a later `cx.delete()`.
         if self.is_changed && !call::with(|call| call.is_deleted.get()) {
-            call::with(|call| call.check(write(call, self.name, &self.key, &self.value)));
+            call::with(|call| call.check(write(call, self.name, &self.key, &self.value, true)));
         }
     }
 }

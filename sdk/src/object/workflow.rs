@@ -69,7 +69,7 @@ pub(crate) mod turns;
 use std::cell::Cell;
 
 pub(super) use self::children::on_message;
-pub(super) use self::convert::{SignalPage, convert_journal};
+pub(super) use self::convert::{ValuePage, convert_journal};
 pub use self::futures::{Step, StepError, Winner, all, race};
 pub use self::handle::Workflow;
 pub use self::journal::Status;

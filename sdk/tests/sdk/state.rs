@@ -34,8 +34,11 @@ struct Older {
 #[methods]
 impl Older {
     pub fn store(&mut self, order: Order) {
-        self.orders.insert(&0, order.clone());
-        self.last = order;
+        match self.orders.get(&0) {
+            Some(_) => self.orders.edit(&0).unwrap().clone_from(&order),
+            None => self.orders.insert(&0, order.clone()),
+        }
+        self.last.clone_from(&order);
     }
 
     pub fn swap(&mut self) {

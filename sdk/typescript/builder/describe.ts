@@ -13,6 +13,7 @@ import {
 } from "../src/description.js";
 import { Catches } from "./catches.js";
 import { type ObjectClass, addedClasses, constructed, mainClass } from "./classes.js";
+import { withoutNames } from "./enums.js";
 import { indexesOf, tableTypes } from "./indexes.js";
 import { CALLBACK, MessageSurvey } from "./messages.js";
 import { Fault, type Project, fault, isCode, reached, setting, walk } from "./project.js";
@@ -132,7 +133,7 @@ export class Describer {
     return this.workflows.isUsed ? { ...description, ...this.workflowsOf(owner) } : description;
   }
 
-  private workflowsOf(owner: ObjectClass): Pick<TypeDescription, "workflows" | "$signals"> {
+  private workflowsOf(owner: ObjectClass): Pick<TypeDescription, "workflows" | "$signals" | "signals"> {
     const { ofMethods, ofWorkflows } = this.workflows.code(owner);
     const signals = new Signals(this.project, this.schemas);
     const races = new Races(this.project, ofWorkflows);
@@ -150,7 +151,7 @@ export class Describer {
       signals.checkSent(node);
     }
     const workflows = this.workflows.of(owner).flatMap((node) => this.attempt(() => this.workflow(node)) ?? []);
-    return workflows.length > 0 ? { workflows, $signals: [...signals.types] } : {};
+    return workflows.length > 0 ? { workflows, $signals: [...signals.types], signals: signals.read() } : {};
   }
 
   private workflow(node: ts.MethodDeclaration): WorkflowDescription {
@@ -234,7 +235,9 @@ export class Describer {
       fault(node, "a table's key is a string, a whole number, a boolean, a Date, or a tuple of two or more of those");
     }
     const indexes = indexesOf(this.project, type, node);
-    description.tables[member.name] = { key: schema, value: this.schemas.of(value, node), ...indexes };
+    const bare = withoutNames(schema);
+    const keys = { key: bare, ...(JSON.stringify(bare) !== JSON.stringify(schema) && { namedKey: schema }) };
+    description.tables[member.name] = { ...keys, value: this.schemas.of(value, node), ...indexes };
   }
 
   /** Whether a method, or one that it overrides or implements, has the tag or is among those `named`. */

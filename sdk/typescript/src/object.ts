@@ -163,16 +163,15 @@ function parameter(name: string, check: Check): Codec {
   return { plan: check.plan, read };
 }
 
-/** It is written as `new_field` in the engine takes it. JSON has no `undefined`, so such a field is not stored. */
+/** JSON has no `undefined`, so such a field is written as an empty text, which is not stored. */
 function field(property: string, schema: Schema, checks: Checks): Field {
   const [what, check] = [`the field ${property}`, checks.of(schema)];
   const tellsUndefinedFromNull = schema === true || schema.$undefined === "also";
-  let unknown: string[] = [];
   return {
     property,
     check,
     plan: check.plan,
-    read: (json) => checkedNoting((unknown = []), check, parse(json), (problem) => unreadable(what, problem)),
+    read: (json) => checkedNoting([], check, parse(json), (problem) => unreadable(what, problem)),
     write(value, startsUndefined) {
       if (value === undefined && tellsUndefinedFromNull) {
         if (startsUndefined) return "";
@@ -180,7 +179,7 @@ function field(property: string, schema: Schema, checks: Checks): Field {
           `${what} has an initial value, so it can only store \`undefined\` as \`null\`: assign \`null\``,
         );
       }
-      return (unknown.length > 0 ? "+" : "") + encode(check, value, what);
+      return encode(check, value, what);
     },
   };
 }

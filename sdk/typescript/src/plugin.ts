@@ -124,13 +124,8 @@ function asStored(description: TypeDescription, storedAs: Record<string, string>
   return { ...description, fields: renamed(description.fields), tables: renamed(description.tables) };
 }
 
-/** The check of a step looks for numbers in signals. */
-function withSignals(type: TypeDescription): object {
-  return type.$signals?.length ? { ...type, signals: Object.fromEntries(type.$signals) } : type;
-}
-
 function declaration(types: Declared[], layout: number, steps: NamedStep[], pending: Conversion[]): Declaration {
-  const [main, ...added] = types.map(({ stored }) => (layout > 1 ? withSignals(stored) : stored));
+  const [main, ...added] = types.map(({ stored }) => stored);
   const irreversible = [...new Set(steps.filter((step) => !step.down).map((step) => step.layout))];
   return {
     types: types.map(({ name, stored }) => ({

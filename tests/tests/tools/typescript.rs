@@ -12,6 +12,7 @@ mod indexes;
 mod json;
 mod kit;
 mod language;
+mod meaning;
 mod messages;
 mod patterns;
 mod programs;

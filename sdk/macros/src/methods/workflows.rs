@@ -1,11 +1,8 @@
 //! `#[workflow]`: the function that replays a type's workflows, and the trait by which methods start them.
 
-use proc_macro2::{Group, TokenStream as Tokens, TokenTree};
+use proc_macro2::{TokenStream as Tokens, TokenTree};
 use quote::{format_ident, quote};
-use syn::{
-    AngleBracketedGenericArguments, FnArg, Ident, ImplItemFn, ItemImpl, LitStr, Token, Type,
-    parse::{ParseStream, Parser},
-};
+use syn::{FnArg, Ident, ImplItemFn, ItemImpl, Type};
 
 use super::{Method, arguments, last_name};
 use crate::{private, refuse};
@@ -137,34 +134,6 @@ pub(super) fn describe(workflow: &Method) -> Tokens {
         #(description.argument::<#types>(#names);)*
         description.workflow::<#outcome>(#name, #about);
     }
-}
-
-/// Describes the literal names in `.signal("..")`. Their types may be local or inferred, so each counts as having
-/// numbers, unless it is written as one of three that have none.
-pub(super) fn signals(code: Tokens) -> Tokens {
-    let (tokens, mut found) = (Vec::from_iter(code), Tokens::new());
-    for (at, token) in tokens.iter().enumerate() {
-        match token {
-            TokenTree::Group(group) => found.extend(signals(group.stream())),
-            TokenTree::Ident(name) if name == "signal" => {
-                let rest = Tokens::from_iter(tokens[at + 1..].iter().cloned());
-                if let Ok((name, may_have_numbers)) = signal.parse2(rest) {
-                    found.extend(quote!(description.signal(#name, #may_have_numbers);));
-                }
-            }
-            _ => {}
-        }
-    }
-    found
-}
-
-/// Parses all that follows the word `signal`.
-fn signal(input: ParseStream<'_>) -> syn::Result<(LitStr, bool)> {
-    let generics = input.peek(Token![::]).then(|| input.parse::<AngleBracketedGenericArguments>());
-    let kind = generics.transpose()?.map(|generics| generics.args);
-    let name = syn::parse2(input.parse::<Group>()?.stream())?;
-    input.parse::<Tokens>()?;
-    Ok((name, !["bool", "String", "()"].contains(&&*quote!(#kind).to_string())))
 }
 
 /// `cx.start`, `cx.signal`, `cx.cancel` and `cx.forget`.

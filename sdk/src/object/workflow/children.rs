@@ -65,9 +65,9 @@ pub(super) fn tell_parent(
     journal.former_parent = Some(Parent { key: key.clone(), token: token.clone() });
     let status = Some(journal.summary.status).filter(|_| !journal.is_running());
     let mut payload = message(ENDED, &Ended(token, status, journal.summary.error.clone()))?;
+    let result = super::convert::result_for_parent(run, journal, &mut payload);
     let room = MAX_MESSAGE_LEN.saturating_sub(payload.len() + key.len() + run.object.key.len());
-    let result = journal.result.as_ref().map_or("", |result| result.get());
-    payload.extend(if result.len() <= room { result } else { "" }.bytes());
+    payload.extend(if result.len() <= room { &*result } else { "" }.bytes());
     let message = Message::new(Destination::Own, key.as_bytes(), &payload);
     context.send_flagged(&[], flags::ALWAYS, message.with_sender(run.object.key.as_bytes()))
 }
@@ -77,6 +77,7 @@ pub(crate) fn on_message<O: Methods>(
     context: &Context<'_>,
     command: &[u8],
 ) -> Option<Result<Response, Failure>> {
+    let (written_for, command) = super::convert::opened(command)?;
     let name = [START, AGAIN, STOP, ENDED]
         .into_iter()
         .find(|name| command.starts_with(name.as_bytes()))?;
@@ -86,7 +87,7 @@ pub(crate) fn on_message<O: Methods>(
     let mut parts = command[name.len()..].splitn(2, |byte| *byte == b'\n');
     let (head, rest) = (parts.next()?, parts.next()?);
     let done = match name {
-        ENDED => parse(head).and_then(|ended| on_ended::<O>(context, ended, rest)),
+        ENDED => parse(head).and_then(|ended| on_ended::<O>(context, ended, (rest, written_for))),
         _ => parse(head).and_then(|Child(of, run, token)| {
             let (scope, key) = (added::scope::<O>(of.as_bytes())?, key_text(&key)?.to_owned());
             let parent = Parent { key, token };
@@ -134,7 +135,7 @@ fn on_start<O: Methods>(
 fn on_ended<O: Methods>(
     context: &Context<'_>,
     Ended(token, status, error): Ended,
-    result: &[u8],
+    (result, written_for): (&[u8], u32),
 ) -> Result<(), Failure> {
     let token = Token::decode(token.as_bytes())
         .ok_or_else(|| Failure::new(codes::MALFORMED, "a child's message has no token"))?;
@@ -150,7 +151,15 @@ fn on_ended<O: Methods>(
     on_event::<O>(context, parent, |run, journal| {
         let ending = match (status, error) {
             (Some(Status::Done), _) if result.is_empty() => Ending::Done(None),
-            (Some(Status::Done), _) => Ending::done(result),
+            (Some(Status::Done), _)
+                if journal.id != token.id || token.step >= journal.step_count() =>
+            {
+                return Ok(None);
+            }
+            (Some(Status::Done), _) => {
+                let entry = journal.entry(run.reader(context), token.step)?;
+                Ending::done(wire::incoming_result(&entry.method, result, written_for)?)
+            }
             (Some(Status::Cancelled), _) if journal.summary.cancelling => Ending::Cancelled,
             (Some(Status::Cancelled), _) => refused("child_cancelled", "the child was cancelled"),
             (_, Some(error)) if error.name == "outcome_unknown" => Ending::Unknown(error.message),

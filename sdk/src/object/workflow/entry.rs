@@ -45,6 +45,9 @@ pub(super) struct Entry {
     /// Whether the outcome's data has a row of its own.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) is_long: bool,
+    /// The layout of a child's result that SDK 0.3.0 has put into such a row, once a step has passed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) data_layout: Option<u32>,
     /// The last response to a request whose outcome is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) last_response: Option<Data>,
@@ -130,6 +133,7 @@ impl Entry {
             due_ms,
             end,
             is_long,
+            data_layout: None,
             last_response,
             salt: 0,
             tried,

@@ -148,6 +148,7 @@ impl Journal {
         {
             *data = require(at.0, &self.page(at.1, DATA, step))?.into_vec();
         }
+        super::convert::catch_up(&mut entry)?;
         Ok(entry)
     }
 
@@ -241,9 +242,9 @@ impl Journal {
         if let Some(pages) = &mut self.pages {
             pages.bytes = (pages.bytes + entry.size()).saturating_sub(counted);
         }
-        // A layout's step converts a signal's value, and needs its name for that.
-        let is_signal = entry.kind == Kind::Signal;
-        if let Some(data) = entry.data().filter(|data| !is_signal && data.len() > LONG_BYTES) {
+        // A layout's step converts a signal's value or a child's result, and needs its name for that.
+        let stays = entry.kind == Kind::Signal || entry.is_child;
+        if let Some(data) = entry.data().filter(|data| !stays && data.len() > LONG_BYTES) {
             rows::put(at.0, &self.page(at.1, DATA, step), &std::mem::take(data))?;
             entry.is_long = true;
         }

@@ -17,7 +17,8 @@ use self::held::{Held, Row, Scan};
 use crate::codec::{Codec, Loss, Marks};
 use crate::js::{Js, Result, Thrown};
 use crate::object::{self, TableKey};
-use crate::{key, program};
+use crate::unknown::{self, MAY_HAVE_DROPPED, Owner};
+use crate::{key, program, script};
 
 thread_local! {
     static TABLES: RefCell<Vec<&'static Table>> = const { RefCell::new(Vec::new()) };
@@ -79,9 +80,14 @@ impl Table {
                 return Ok(None);
             }
             None => {
-                self.value.read.call(&[Js::string(json)]).map(|value| (Marks::of(&value), value))?
+                let value = self.value.read.call(&[Js::string(json)])?;
+                MAY_HAVE_DROPPED.set(true);
+                (Marks::of(&value), value)
             }
         };
+        if MAY_HAVE_DROPPED.take() {
+            unknown::note(&value, json, (Owner::Table(self.place), key))?;
+        }
         if value.is_object() {
             self.held.borrow_mut().add(Row::new(key, json, value.clone(), marks), scan);
         }
@@ -105,7 +111,9 @@ impl Table {
             Some(json) => (json, marks),
             None => (self.value.encode_slowly(value)?, Marks::of(value)),
         };
-        object::set_row(self.place, key, &json);
+        let rewrite = |json: &str| script::hook("rewriteRow", (self.place, json));
+        let merged = unknown::keep(value, &json, (Owner::Table(self.place), key.bytes()), &rewrite);
+        sdk::insert(&self.declared.name, key, merged.as_ref().unwrap_or(&json));
         let row =
             value.is_object().then(|| Row::new(key.bytes(), json.as_bytes(), value.clone(), marks));
         self.change().replace(key.bytes(), row);
