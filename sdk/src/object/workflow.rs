@@ -127,7 +127,7 @@ pub mod __private {
     pub use super::executor::{Start, arguments, drive, in_method, json};
     pub use super::handle::{Awaited, Child, HasWorkflows};
     pub use super::listing::{Run, state};
-    pub use super::moment::{fill_random, is_replaying};
+    pub use super::moment::{fill_random, is_bound, is_replaying};
     pub use super::names::forget;
     pub use super::replay::{blame, bug, fault, mismatch, resumable};
     pub use super::runs::{cancel, signal, start};

@@ -258,7 +258,7 @@ pub fn lingers() -> bool {
 pub fn restart() -> bool {
     with(|replay| {
         let seen = Some(replay.seen);
-        let is_final = !replay.is_replaying() || replay.turn().journal.turns.restarted_at == seen;
+        let is_final = !replay.is_bound() || replay.turn().journal.turns.restarted_at == seen;
         replay.cancellation.restarted_at = seen.filter(|_| is_final);
         is_final
     })

@@ -16,6 +16,7 @@ pub(super) struct Moment {
     /// The outcomes so far in its upper half, and the draws since the last one in its lower half.
     pub(super) stream: u64,
     pub(super) is_replaying: bool,
+    pub(super) is_bound: bool,
 }
 
 pub(crate) fn time_ms() -> Option<u64> {
@@ -25,6 +26,11 @@ pub(crate) fn time_ms() -> Option<u64> {
 /// Whether a workflow is running code that an earlier command has run.
 pub fn is_replaying() -> bool {
     MOMENT.get().is_some_and(|moment| moment.is_replaying)
+}
+
+/// Whether the journal may depend on what a workflow's running code does, so that a bug in it must pass.
+pub fn is_bound() -> bool {
+    MOMENT.get().is_some_and(|moment| moment.is_bound)
 }
 
 /// Draws a workflow's random bytes. Outside of one it gives `false`.

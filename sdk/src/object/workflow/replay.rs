@@ -243,8 +243,7 @@ impl Replay {
             None => return Err(bug("it awaits something that is no step of `wf`")),
             Some(end) => end,
         };
-        let has_ended_before = journal.turns.is_cut && self.seen == journal.seen();
-        if self.is_replaying() && (!has_ended_before || self.next_recorded().is_some()) {
+        if self.is_bound() {
             let error = match &end {
                 End::Failed { name, message } => format!(", with {name}: {}", shown(message)),
                 End::Done(_) | End::Restart(_) => String::new(),
@@ -302,12 +301,20 @@ impl Replay {
         journal.step_count() > 0 && self.seen <= journal.seen()
     }
 
+    /// Whether the journal may depend on what the running code does. After a decision that was cut, a resumption, or
+    /// steps that were taken back, the code after the last step and the last outcome is new, although it is replayed.
+    pub(super) fn is_bound(&self) -> bool {
+        let journal = &self.turn().journal;
+        let is_open = journal.turns.is_cut && self.seen == journal.seen();
+        self.is_replaying() && (!is_open || self.next_recorded().is_some())
+    }
+
     /// Gives the function the time and the random numbers that follow its latest outcome.
     pub(super) fn set_moment(&mut self, time_ms: u64) {
         self.time_ms = self.time_ms.max(time_ms);
         let (seed, stream) = (self.turn().journal.seed, (self.seen as u64) << 32);
-        let is_replaying = self.is_replaying();
-        MOMENT.set(Some(Moment { time_ms: self.time_ms, seed, stream, is_replaying }));
+        let (is_replaying, is_bound) = (self.is_replaying(), self.is_bound());
+        MOMENT.set(Some(Moment { time_ms: self.time_ms, seed, stream, is_replaying, is_bound }));
     }
 
     /// The recorded step that the function has to begin next. It need not ask for a patch again.

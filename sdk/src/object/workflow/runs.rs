@@ -284,8 +284,14 @@ fn on_answer(
     }
     let last_response = matches!(outcome, Outcome::Unknown(_)).then(|| context.last_response());
     let ending = match outcome {
-        // It has started.
-        Outcome::Done(_) if entry.is_child => return Ok(None),
+        // It has started. If that took a second message, a turn ends the hold, which would last until its end.
+        Outcome::Done(_) if entry.is_child => {
+            if journal.turns.trapped.get(&step) != Some(&Resend::Sent) {
+                return Ok(None);
+            }
+            journal.turns.trapped.remove(&step);
+            return Ok(Some(if journal.summary.held.is_some() { Next::Turn } else { Next::Rest }));
+        }
         Outcome::Refused(Refused { code: RECALLED, .. }) if entry.kind == Kind::Http => {
             journal.stopped()
         }

@@ -43,7 +43,7 @@ interface Runs {
   lingers(): boolean;
   restart(): boolean;
   name(): string;
-  /** Whether earlier turns have run the present code. */
+  /** Whether earlier turns have run the present code, and may have stored what follows from it. */
   isReplaying(): boolean;
   /** Discards the turn, and holds the run. */
   hold(cause: string): void;
