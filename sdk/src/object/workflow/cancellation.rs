@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::decision::{Decision, End};
 use super::entry::Ending;
-use super::journal::{CANCELLED, INTERRUPTED, Problem, Resend};
+use super::journal::{self, CANCELLED, INTERRUPTED, Problem, Resend};
 use super::replay::{Replay, try_with, with};
 
 /// In a *round*, the function sees a step rejected that it began after the round before. After this many, a `catch`
@@ -90,6 +90,12 @@ impl Replay {
             let mut awaited = self.waits.awaited().take_while(|_| is_due);
             awaited.find(|step| self.shield_of(*step) < Shield::All)
         })
+    }
+
+    /// Past its point of no return, a step that the function stops ends as it would without a cancellation.
+    pub(super) fn shown_ending(&self, step: usize, ending: Ending) -> Ending {
+        let is_own = self.cancellation.is_ignored && self.cancellation.withdrawn.contains(&step);
+        if is_own && matches!(ending, Ending::Cancelled) { journal::withdrawn() } else { ending }
     }
 
     /// Notes that a step is over. `is_rejected`: it has no outcome of its own, since it was stopped.

@@ -170,6 +170,7 @@ impl Replay {
         }
         let entry = reading(|at| self.turn().journal.whole_entry(at, step))?;
         let (time_ms, ending) = entry.end.ok_or_else(|| mismatch("a step lacks its outcome"))?;
+        let ending = self.shown_ending(step, ending);
         self.add_salt(entry.salt);
         self.note_end(step, is_rejection(&ending, entry.is_stopped));
         Ok(self.settle(step, time_ms, ending))
@@ -218,6 +219,7 @@ impl Replay {
         let decision = &mut self.turn_mut().decision;
         decision.seen.push((step, why));
         let now_ms = decision.now_ms;
+        let ending = self.shown_ending(step, ending);
         self.note_end(step, is_rejection(&ending, false));
         self.settle(step, now_ms, ending)
     }

@@ -206,6 +206,12 @@ pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
+/// The ending of a step that the function has stopped before it had an effect.
+pub(super) fn withdrawn() -> Ending {
+    let text = "step_cancelled: the step was cancelled, and had no effect";
+    Ending::Refused(codes::OBJECT + ErrorKind::Precondition as u32, Data(text.into()))
+}
+
 pub(super) fn cut(message: &str) -> String {
     message[..message.floor_char_boundary(MESSAGE_BYTES)].to_owned()
 }
@@ -296,13 +302,7 @@ impl Journal {
 
     /// The ending of a step that was stopped before it had an effect.
     pub(super) fn stopped(&self) -> Ending {
-        let text = "step_cancelled: the step was cancelled, and had no effect";
-        match self.summary.cancelling {
-            true => Ending::Cancelled,
-            false => {
-                Ending::Refused(codes::OBJECT + ErrorKind::Precondition as u32, Data(text.into()))
-            }
-        }
+        if self.summary.cancelling { Ending::Cancelled } else { withdrawn() }
     }
 
     /// Marks a step whose outcome the function has not seen, and says whether it is pending.
