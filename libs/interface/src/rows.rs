@@ -92,8 +92,8 @@ impl Interface {
             .layouts_converting(name)
             .filter(|step| written_for < u64::from(*step))
             .min()?;
-        // As text, which keeps long integers.
-        let call = str::from_utf8(&payload[qualified.len() - name.len()..]).ok()?;
+        // As text, which keeps long integers. White space at its end is the message's cause.
+        let call = str::from_utf8(&payload[qualified.len() - name.len()..]).ok()?.trim_ascii_end();
         let bare = call.strip_suffix(&format!(",\"{LAYOUT}\":{written_for}}}"));
         Some((first - 1, added, bare.map_or_else(|| call.to_owned(), |bare| format!("{bare}}}"))))
     }
