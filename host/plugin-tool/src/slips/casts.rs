@@ -8,7 +8,7 @@ use std::ops::Range;
 use proc_macro2::{TokenStream, TokenTree};
 use syn::parse::{ParseStream, Parser};
 use syn::visit_mut::{self, VisitMut};
-use syn::{Expr, ExprCast, Token, Type, spanned::Spanned};
+use syn::{BinOp, Expr, ExprBinary, ExprCast, ExprLit, Lit, Token, Type, spanned::Spanned};
 
 use super::{Source, ends_in};
 
@@ -80,7 +80,41 @@ impl Edits {
     }
 }
 
+/// Whether an operation gives the same for any width of its left operand, as `& mask` and `% 256` do.
+fn keeps_low_bits(operation: &ExprBinary) -> bool {
+    match (&operation.op, &*operation.right) {
+        (BinOp::BitAnd(_), mask) => !matches!(mask, Expr::Unary(_)),
+        (BinOp::Rem(_), Expr::Lit(ExprLit { lit: Lit::Int(divisor), .. })) => {
+            divisor.base10_parse::<u32>().is_ok_and(u32::is_power_of_two)
+        }
+        _ => false,
+    }
+}
+
+/// The `x` of `x as usize`.
+fn cast_to_usize(value: &mut Expr) -> Option<&mut Expr> {
+    match value {
+        Expr::Paren(it) => cast_to_usize(&mut it.expr),
+        Expr::Cast(it) => {
+            let is_usize = matches!(&*it.ty, Type::Path(to) if to.path.is_ident("usize"));
+            is_usize.then_some(&mut *it.expr)
+        }
+        _ => None,
+    }
+}
+
 impl VisitMut for Edits {
+    fn visit_expr_binary_mut(&mut self, operation: &mut ExprBinary) {
+        if keeps_low_bits(operation)
+            && let Some(value) = cast_to_usize(&mut operation.left)
+        {
+            self.visit_expr_mut(value);
+            self.visit_expr_mut(&mut operation.right);
+        } else {
+            visit_mut::visit_expr_binary_mut(self, operation);
+        }
+    }
+
     fn visit_expr_cast_mut(&mut self, cast: &mut ExprCast) {
         // The space is for `return(a + b) as usize`.
         let parts = match &*cast.ty {

@@ -150,6 +150,9 @@ fn casts_are_rewritten_in_place() {
         ("n as usize as isize as u8", "I(U(n as u64) as i64) as u8"),
         ("vec![0; n\n as usize]", "vec![0; U(n\n as u64)]"),
         ("json!({ \"a\": [n as usize] })", "json!({ \"a\": [U(n as u64)] })"),
+        ("(n as usize) & (m as usize - 1)", "(n as usize) & (U(m as u64) - 1)"),
+        ("n as usize % 256; n as usize % 10", "n as usize % 256; U(n as u64) % 10"),
+        ("n as usize & !7", "U(n as u64) & !7"),
         ("fields!(len as usize); n as u32", "fields!(len as usize); n as u32"),
     ] {
         let [text, expected] = [code, expected].map(|body| format!("fn f() {{ {body} }}"));
