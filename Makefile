@@ -173,7 +173,7 @@ lint: deps ## Check format, lints, documentation, and the crates depended on
 	$(LINT_SIMULATOR)
 	$(CARGO) clippy $(OPTIONS) --all-targets -- -D warnings
 	@# Not an attribute in the SDK: the committed plugin carries the hash of the SDK's sources.
-	$(CARGO) clippy $(PROFILE_FLAG) -p raft-kv-sdk --features decimal,jiff,objects,prost $(CARGO_FLAGS) -- -D missing_docs
+	$(CARGO) clippy $(PROFILE_FLAG) -p raft-kv-sdk --features objects,prost $(CARGO_FLAGS) -- -D missing_docs
 	RUSTDOCFLAGS='-D warnings' $(CARGO) doc $(OPTIONS) --no-deps
 	@PATH="$$PATH":'$(TOOLS)/bin' scripts/check-dependencies.sh
 

@@ -30,7 +30,6 @@ const VIEWS: &[&str] = &[
     "ClockStatus",
     "ClusterFault",
     "FailedReplica",
-    "FailedRuns",
     "KeyspaceBacklog",
     "LevelStatus",
     "NodeInfo",

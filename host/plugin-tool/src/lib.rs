@@ -25,7 +25,6 @@ pub mod page;
 pub mod pitfalls;
 pub mod playback;
 pub mod project;
-mod slips;
 #[cfg(test)]
 mod testing;
 pub mod toolchain;

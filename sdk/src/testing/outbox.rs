@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::endpoints::Call;
+use super::attempts::Attempts;
 use crate::mail::{Destination, Message, Outcome, status};
 use crate::{Failure, Place};
 
@@ -26,7 +26,7 @@ pub struct Sent {
     pub(super) to: (u32, String),
     pub(super) place: Place,
     pub(super) number: u64,
-    pub(super) call: Call,
+    pub(super) attempts: Attempts,
 }
 
 impl Sent {
@@ -43,7 +43,7 @@ impl Sent {
             to: (kind, name.into()),
             place,
             number: 0,
-            call: Call::default(),
+            attempts: Attempts::default(),
         }
     }
 

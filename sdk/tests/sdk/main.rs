@@ -3,23 +3,16 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod agenda;
-mod agreement;
-mod arguments;
 mod caller;
-mod compiles;
 mod config;
-mod enums;
 mod gradual;
 mod host;
 mod indexes;
 mod layouts;
 mod messages;
-mod money;
 mod objects;
 mod pending;
-mod replaced;
 mod requests;
-mod results;
 mod slips;
 mod state;
 mod storage;
@@ -29,5 +22,6 @@ mod turns;
 mod typed;
 mod types;
 mod unreadable;
+mod warnings;
 mod web;
 mod workflows;

@@ -11,7 +11,7 @@ pub struct Item {
     size: u32,
 }
 
-#[object(workflows = 2)]
+#[object]
 pub struct Shelf {
     #[object(index(size: u32))]
     items: Table<u32, Item>,

@@ -45,7 +45,7 @@ pub enum WorkflowCommand {
         #[arg(long)]
         force: bool,
     },
-    /// Let a held run, or all of them, try again now, or resume a failed run.
+    /// Let a held run, or all of them, try again now.
     Retry {
         /// The object's key.
         #[arg(

@@ -12,6 +12,7 @@ use crate::{private, probe, refuse};
 pub(super) struct Returned {
     /// The type with its implementation of the SDK's `Returned`.
     path: Tokens,
+    is_tagged: Tokens,
     span: Span,
 }
 
@@ -32,13 +33,17 @@ impl Returned {
         };
         let (private, is_result, span) = (private(), probe::fact(&kind, "IS_RESULT"), kind.span());
         let path = quote_spanned!(span=> <#kind as #private::Returned<#is_result, #is_tagged>>);
-        Ok(Self { path, span })
+        Ok(Self { path, is_tagged, span })
     }
 
     /// Turns a returned value into a `Result`.
-    pub(super) fn convert(&self, value: Tokens) -> Tokens {
+    pub(super) fn convert(&self, value: Tokens, writes: bool) -> Tokens {
         let path = &self.path;
-        quote!(#path::outcome(#value))
+        quote!(#path::outcome(#value, #writes))
+    }
+
+    pub(super) fn warning(&self) -> Tokens {
+        probe::warn_if(self.is_tagged.clone(), "error_as_data", self.span)
     }
 }
 

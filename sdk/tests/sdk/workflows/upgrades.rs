@@ -10,7 +10,7 @@ macro_rules! version {
         mod $module {
             use super::*;
 
-            #[object(workflows = 2)]
+            #[object]
             pub struct Diary {
                 notes: Vec<u8>,
             }

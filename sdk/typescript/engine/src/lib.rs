@@ -27,7 +27,6 @@ mod program;
 mod script;
 mod steps;
 mod tables;
-mod unknown;
 mod visitors;
 mod workflows;
 

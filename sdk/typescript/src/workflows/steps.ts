@@ -11,7 +11,6 @@ import type { HttpOptions } from "../messages/types.js";
 import { keepShapes } from "../warm.js";
 import { runs } from "./natives.js";
 import type { Definition, Reading, Replay } from "./replay.js";
-import { ALL, Later, away, changeCallers, enter, leave } from "./shields.js";
 
 /** The end of the year 9999. */
 const LAST_TIME_MS = 253_402_300_799_999;
@@ -85,16 +84,12 @@ export class WorkflowContext {
   }
 
   async shield(work: () => unknown): Promise<unknown> {
-    const frame = enter(ALL);
+    runs.shield(2, true);
     try {
-      return await away(frame, work());
+      return await work();
     } finally {
-      leave(frame);
+      runs.shield(2, false);
     }
-  }
-
-  cancel(step: unknown): void {
-    this.replay.cancel(step);
   }
 
   child(run: string | { key: string; name: string }, workflow: unknown, ...values: unknown[]): Promise<unknown> {
@@ -112,14 +107,12 @@ export class WorkflowContext {
   }
 
   ignoreCancel(): void {
-    if (!runs.ignoreCancel()) changeCallers({ shield: ALL });
+    runs.ignoreCancel();
   }
 
   restart(...values: unknown[]): Promise<void> {
-    const [first] = values;
-    return this.replay.restart(() =>
-      encodeArguments(this.replay.definition, first instanceof Later ? first.values() : values),
-    );
+    this.replay.restart = encodeArguments(this.replay.definition, values);
+    return Promise.resolve();
   }
 
   private reading(signal: string): Reading {

@@ -132,10 +132,10 @@ export function RunDetails({ keyspace, id }: Props) {
               </>
             }
             actions={
-              ["running", "failed"].includes(run.status) && (
+              run.status === "running" && (
                 <div class="row inline">
-                  {(isHeld(run) || run.status === "failed") && retry}
-                  {run.status === "running" && cancel}
+                  {isHeld(run) && retry}
+                  {cancel}
                 </div>
               )
             }

@@ -17,6 +17,13 @@ export async function stage<T>(module: string, type: string, answers: Record<str
     requests,
     answers,
     finish: () => objects.finish("a", "run"),
-    pass: (milliseconds: number, times = 1) => objects.runFor(milliseconds * times),
+    /** Lets time pass in equal parts, and delivers before and after each. */
+    pass: async (milliseconds: number, times = 1) => {
+      await objects.deliver();
+      for (let part = 0; part < times; part++) {
+        await objects.runFor(milliseconds);
+        await objects.deliver();
+      }
+    },
   };
 }
