@@ -31,7 +31,7 @@ SIMULATOR := $(PROFILE_FLAG) --workspace --bin raft-lite-sim $(CARGO_FLAGS)
 LINT_SIMULATOR := for profile in dev test; do \
 	$(CARGO) clippy --profile $$profile --workspace --bin raft-lite-sim $(CARGO_FLAGS) -- -D warnings || exit; done
 # The tests' nodes compile each module once. tests/src/compiled.rs prunes this folder.
-ARTIFACTS := $(PROGRAMS)/deps/artifacts
+ARTIFACTS := $(PROGRAMS)/artifacts
 TEST_ENV := RAFTKV_SHARED_ARTIFACTS='$(ARTIFACTS)' CARGO='$(CARGO)' CARGO_OPTIONS='$(OPTIONS)' RAFTKV_TEST_BINARIES='$(PROGRAMS)'
 RUN_TESTS := $(TEST_ENV) scripts/run-tests.sh
 COMMIT_SEED := $$(bash -c '. scripts/helpers.sh && commit_seed')

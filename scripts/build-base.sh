@@ -36,10 +36,8 @@ target=$folder/base/target
 rm -rf -- "$folder/base"
 mkdir -p "$source" "$programs" "$target/$output"
 # Cargo's lock keeps another build from changing the files meanwhile.
-for part in .fingerprint build deps; do
-    [ ! -d "$folder/$output/$part" ] ||
-        flock "$folder/$output/.cargo-lock" cp -a --reflink=auto -- "$folder/$output/$part" "$target/$output/"
-done
+[ ! -d "$folder/$output/build" ] ||
+    flock "$folder/$output/.cargo-lock" cp -a --reflink=auto -- "$folder/$output/build" "$target/$output/"
 # Cargo goes by the files' times: they have to be newer than what was built.
 git archive "$commit" | tar -x -m -C "$source"
 echo "$dist" >"$folder/base/dist.toml"

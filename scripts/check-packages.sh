@@ -14,7 +14,7 @@ target=$(realpath -m -- "${CARGO_TARGET_DIR:-target}")/packages
 # The archives depend on each other through a temporary registry, whose name has no host before the hyphen.
 # Cargo takes a registry's versions for immutable, and would reuse the sources and builds of an earlier run.
 for crate in "${crates[@]}"; do
-    rm -rf -- "${CARGO_HOME:-$HOME/.cargo}"/registry/src/-*/"$crate"-[0-9]* "$target/debug/.fingerprint/$crate"-*
+    rm -rf -- "${CARGO_HOME:-$HOME/.cargo}"/registry/src/-*/"$crate"-[0-9]* "$target/debug/build/$crate"
 done
 
 CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0 "${CARGO:-cargo}" package --locked --allow-dirty --no-metadata \

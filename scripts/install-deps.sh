@@ -60,7 +60,7 @@ check_cargo() {
         say "    . \"\$HOME/.cargo/env\""
         exit 3
     fi
-    wanted=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
+    wanted=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' host/Cargo.toml)
     found=$(rustc --version | cut -d ' ' -f 2)
     if ! is_at_least "$wanted" "${found%%-*}"; then
         say "rustc is $found, RaftKV needs $wanted or later: rustup update stable"

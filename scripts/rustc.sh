@@ -21,12 +21,12 @@ for argument; do
         'feature="simulation"' | raft_lite_sim) set -- "$@" -C overflow-checks=on -C debug-assertions=on ;;
         # The command lines mostly wait for the cluster or call optimised libraries, and optimising them takes
         # ten times as long as compiling them. The profile dist does optimise them.
-        /*/release/deps)
+        /*/release/build/*/out)
             case ${CARGO_BIN_NAME:-} in
                 raft-kv-client | raft-kv-plugin) set -- "$1" -C debug-assertions=off "${@:2}" -C opt-level=0 ;;
             esac
+            [[ ! " $* " =~ \ [^/\ ]+/examples/[^/\ ]+\.rs\  ]] || set -- "$@" -C opt-level=0
             ;;
-        /*/release/examples) set -- "$@" -C opt-level=0 ;;
         # Cargo passes this search path only to the crates that depend on RocksDB.
         "native=${ROCKSDB_LIB_DIR:-}")
             [ -n "${ROCKSDB_STATIC+set}" ] || set -- "$@" -C "link-arg=-Wl,-rpath,$ROCKSDB_LIB_DIR"

@@ -21,7 +21,7 @@ jobs:
     timeout-minutes: 180
     # The scripts install Debian's packages, and some tests create namespaces and mounts.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --privileged
     env:
       RAFTKV_CI_BASE: ${{ github.event.pull_request.base.sha || github.event.before }}
@@ -45,11 +45,11 @@ jobs:
           path: |
             /usr/local/cargo/registry
             ~/.cache/raftkv
-          key: ci-rust-1.95-bookworm-${{ runner.arch }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.cargo/config.toml', 'scripts/rustc.sh', 'scripts/rocksdb.sh', 'scripts/install-deps.sh', 'scripts/tools/*') }}
+          key: ci-rust-1.100-bookworm-${{ runner.arch }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.cargo/config.toml', 'scripts/rustc.sh', 'scripts/rocksdb.sh', 'scripts/install-deps.sh', 'scripts/tools/*') }}
       - run: .ci/run
       # A new checkout makes cargo compile our own crates again, so they would only fill the cache.
       - name: Keep only the dependencies
         run: |
           cd ~/.cache/raftkv/ci-target
-          rm -rf tmp doc debug/examples debug/deps/artifacts
-          find debug debug/deps -maxdepth 1 -type f \( ! -name '*.*' -o -name '*raft_kv*' -o -name '*raft_lite*' \) -delete
+          rm -rf tmp doc debug/examples debug/artifacts debug/build/raft-kv* debug/build/raft-lite*
+          find debug -maxdepth 1 -type f -delete

@@ -50,7 +50,7 @@ mod time;
 use std::{mem, sync::Arc};
 
 use raft::{Ready, StateRole, eraftpb};
-use rand::{Rng, rngs::SmallRng};
+use rand::{RngExt, rngs::SmallRng};
 
 use agreement::Dispute;
 use elections::Elections;

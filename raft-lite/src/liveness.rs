@@ -13,7 +13,7 @@ use std::{
 };
 
 use parking_lot::RwLock;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 use crate::{
     clock::BootTime,

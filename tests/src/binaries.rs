@@ -36,9 +36,10 @@ pub fn plugin_builder() -> Command {
 }
 
 /// The folder of the running test's profile, and the target folder around it.
-fn profile_and_target() -> (PathBuf, PathBuf) {
+pub(crate) fn profile_and_target() -> (PathBuf, PathBuf) {
     let test = env::current_exe().expect("the system knows the running program");
-    let [_, _, folder, target] = test.ancestors().take(4).collect::<Vec<&Path>>()[..] else {
+    // The test is in TARGET/PROFILE/build/PACKAGE/HASH/out.
+    let [folder, target, ..] = test.ancestors().skip(5).collect::<Vec<&Path>>()[..] else {
         panic!("{} is not in a target folder", test.display());
     };
     (folder.to_owned(), target.to_owned())

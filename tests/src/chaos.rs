@@ -11,7 +11,7 @@ use std::{
 
 use futures::future::{join_all, try_join_all};
 use raft_kv_client::{Change, ClusterShard, Error, RaftKVClient};
-use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 use tokio::time::sleep;
 
 use crate::{Cluster, Loss, Metrics, Node, Signal, eventually, sized};
@@ -96,7 +96,7 @@ pub struct Fault {
 
 /// Partial faults for a plan, in random order: one, or all at full size.
 pub fn partial_faults(rng: &mut StdRng) -> Vec<(FaultKind, Range<u64>)> {
-    let kinds = FaultKind::PARTIAL.choose_multiple(rng, sized(1, FaultKind::PARTIAL.len()));
+    let kinds = FaultKind::PARTIAL.sample(rng, sized(1, FaultKind::PARTIAL.len()));
     kinds.map(|kind| (*kind, 1000..sized(3000, 8000))).collect()
 }
 

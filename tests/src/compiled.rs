@@ -1,14 +1,14 @@
 //! The folder in which the nodes of all tests share compiled modules. Compiling is most of a node's start.
 
-use std::{env, fs, path::Path, sync::LazyLock};
+use std::{fs, path::Path, sync::LazyLock};
 
-use crate::{NodeOptions, binary};
+use crate::{NodeOptions, binaries::profile_and_target, binary};
 
 const VARIABLE: &str = "RAFTKV_SHARED_ARTIFACTS";
 
-/// Beside the test programs, without the files of earlier builds.
+/// Beside the programs, without the files of earlier builds.
 static FOLDER: LazyLock<String> = LazyLock::new(|| {
-    let folder = env::current_exe().unwrap().with_file_name("artifacts");
+    let folder = profile_and_target().0.join("artifacts");
     fs::create_dir_all(&folder).unwrap();
     let modified = |file: &Path| fs::metadata(file).and_then(|file| file.modified()).ok();
     let built = modified(&binary("raft-kv"));

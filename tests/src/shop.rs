@@ -1,8 +1,9 @@
 //! The modules of the example shops. Building one takes Node.js and npm.
 
-use std::{env, fs, path::PathBuf, process::Command};
+use std::{fs, path::PathBuf, process::Command};
 
 use crate::{
+    binaries::profile_and_target,
     binary,
     files::{files_below, sha256},
     workspace,
@@ -14,7 +15,7 @@ use crate::{
 /// # Panics
 /// If it cannot be built.
 pub fn shop_module(example: &str, version: &str, edit: fn(String) -> String) -> PathBuf {
-    let project = env::current_exe().unwrap().with_file_name(example);
+    let project = profile_and_target().0.join(example);
     fs::create_dir_all(project.join("src")).unwrap();
     let lock = fs::File::create(project.join("lock")).unwrap();
     lock.lock().unwrap();

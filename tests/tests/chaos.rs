@@ -22,7 +22,7 @@ use raft_kv_tests::{
     chaos::{cut_power, duration, write_through},
     eventually, generator, grpc, sized,
 };
-use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 
 const NODES: usize = 4;
 const KEYS: usize = 20;

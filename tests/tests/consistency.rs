@@ -17,7 +17,7 @@ use raft_kv_tests::{
     files::{copy_folder, cut, files_with_suffix, flip_byte, newest_raft_log, used_length},
     generator, http, wait_for, workspace,
 };
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use serde_json::Value;
 use tempfile::TempDir;
 

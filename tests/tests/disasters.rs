@@ -21,7 +21,7 @@ use raft_kv_tests::{
     Cluster, ClusterOptions, ClusterView, Load, LoadOptions, NodeOptions, Registers, Signal,
     WallClock, eventually, files::copy_folder, generator, http, sized,
 };
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 const KEYS: usize = 8;
 const READERS: usize = 8;

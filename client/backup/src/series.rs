@@ -12,7 +12,7 @@ use std::{
 
 use chrono::{DateTime, NaiveDateTime, Utc};
 use raft_kv_client::RaftKVClient;
-use rand::{RngCore, TryRngCore, rngs::OsRng};
+use rand::{Rng, rand_core::UnwrapErr, rngs::SysRng};
 
 use crate::{
     create::create,
@@ -82,10 +82,8 @@ impl Series {
     pub async fn add(&self, client: &RaftKVClient, options: &Options) -> Result<Added> {
         let folder = Folder::at(&self.path, options)?;
         let time = DateTime::<Utc>::from(SystemTime::now()).format(TIME).to_string();
-        let new = Member {
-            series: folder,
-            name: format!("{time}-{:08x}", OsRng.unwrap_err().next_u32()),
-        };
+        let new =
+            Member { series: folder, name: format!("{time}-{:08x}", UnwrapErr(SysRng).next_u32()) };
         let is_encrypted = options.recipients.is_some();
         let new = blocking(move || new.begin(is_encrypted).map(|()| new)).await?;
         let (written, keep) = (self.write(client, &new, options).await, self.keep);

@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use rand::{Rng, rngs::SmallRng};
+use rand::{RngExt, rngs::SmallRng};
 use rand_distr::Zipf;
 
 use crate::{

@@ -6,7 +6,7 @@ use raft_kv_proto::v1::{
     self, AuthStatus, ImportUsersRequest, ImportUsersResponse, UserChange, UserList, UserRoles,
     WhoAmIResponse, users_client::UsersClient,
 };
-use rand::{Rng, TryRngCore, rngs::OsRng};
+use rand::{RngExt, rand_core::UnwrapErr, rngs::SysRng};
 use sha2::{Digest, Sha256};
 use tonic::{Request, Response, Status};
 
@@ -88,7 +88,7 @@ pub struct NewToken {
 impl NewToken {
     /// A random token. A new user's never expires, and in a rotation it gets the lifetime of the last one.
     pub fn generate() -> Self {
-        let bytes: [u8; 32] = OsRng.unwrap_err().random();
+        let bytes: [u8; 32] = UnwrapErr(SysRng).random();
         NewToken {
             secret: format!("rkv_{}", hex::encode(bytes)),
             valid_for_ms: 0,

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use raft_kv_sandbox::{
     Call, Executor, HostError, Limits, MemoryStorage, PluginEngine, PluginModule, Reuse,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::commands::{Command, Script};
 use super::outcome::Outcome;

@@ -271,7 +271,7 @@ pub(crate) fn compile_source(file: &Path) -> Result<Vec<u8>, BuildError> {
     let (entry, _lock) = (file.strip_prefix(folder).unwrap_or(&file), lock(folder)?);
     // An edit of other sources then leaves the module, and so its machine code, as it is.
     let source = fs::read(&file).map_err(|error| unreadable(&file, &error))?;
-    let source_hash = format!("{:x}", Sha256::digest(source));
+    let source_hash = hex::encode(Sha256::digest(source));
     Ok(typescript::compile(folder, entry, &work_folder(folder), &source_hash)?.1)
 }
 
@@ -455,9 +455,9 @@ fn source_hash(folder: &Path) -> Result<String, BuildError> {
     for file in sources(folder)? {
         let bytes = fs::read(&file).map_err(|error| unreadable(&file, &error))?;
         let path = file.strip_prefix(folder).unwrap_or(&file);
-        lines += &format!("{:x}  {}\n", Sha256::digest(bytes), path.display());
+        lines += &format!("{}  {}\n", hex::encode(Sha256::digest(bytes)), path.display());
     }
-    Ok(format!("{:x}", Sha256::digest(lines)))
+    Ok(hex::encode(Sha256::digest(lines)))
 }
 
 /// The manifests and the files in `src`, sorted.

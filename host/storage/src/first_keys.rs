@@ -69,7 +69,7 @@ impl OwnedSnapshot {
 mod tests {
     use std::{collections::BTreeSet, sync::Arc};
 
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     use super::*;
     use crate::{Storage, StorageOptions, WriteSet, data_key};

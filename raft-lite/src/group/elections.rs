@@ -16,7 +16,7 @@ use raft::{
     StateRole,
     eraftpb::{self, MessageType},
 };
-use rand::{Rng, rngs::SmallRng};
+use rand::{RngExt, rngs::SmallRng};
 
 use super::{GroupError, Handover, Replica, succession::Succession};
 use crate::{clock::BootTime, planted::planted, types::ReplicaId};

@@ -7,7 +7,7 @@
 mod model;
 
 use bytes::Bytes;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 pub(crate) use self::model::Model;
 use super::{Durability, LogChange, LogEntry, LogState, LogStore, LogStoreError, LogWrite};

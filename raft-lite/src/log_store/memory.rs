@@ -158,7 +158,7 @@ impl Logs {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, rngs::StdRng};
+    use rand::{RngExt, rngs::StdRng};
 
     use super::*;
     use crate::{

@@ -1,7 +1,7 @@
 //! The encoding of valid and damaged messages, and the responses for absent replicas.
 
 use prost::Message;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 use super::*;
 use crate::types::HardState;

@@ -8,7 +8,7 @@ use std::{
 };
 
 use raft_kv_fuzz::{Target, targets};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 /// For each target; all together take a few seconds at most.
 const MUTATIONS: usize = 3_000;

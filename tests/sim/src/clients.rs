@@ -8,7 +8,7 @@ use raft_lite::{
     Command, CommandOutcome, GroupId, Index, NodeId, PendingReply, Proposal, ReadReply, Rejection,
     RequestError, Role, planted,
 };
-use rand::Rng;
+use rand::RngExt;
 
 use crate::{
     Sim,

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use raft_kv_controller::{Answer, Call, CallId, ControlError, Now};
 use raft_kv_topology::Zones;
 use raft_lite::{GroupId, NodeId, Role};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 use crate::{Sim, clock::FIRST_UNIX_MILLIS, node::SimNode, pick};
 use driver::Driver;

@@ -11,7 +11,7 @@ use raft_kv_topology::{
         PluginEntry, Request,
     },
 };
-use rand::Rng;
+use rand::RngExt;
 
 use crate::{Sim, pick};
 

@@ -13,7 +13,7 @@ use raft_kv_topology::{
     mail::{Order, Receipt, Terms},
 };
 use raft_lite::Command;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 use crate::Summary;
 use bank::{Account, Applier, SlotData, Transfer};

@@ -63,7 +63,7 @@ use raft_kv_topology::{
     node_number,
 };
 use raft_lite::{Config, Epoch, GroupId, Index, LogStore, Membership, NodeId, ReplicaId};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 use clients::Clients;
 use climate::Climate;

@@ -10,7 +10,7 @@ use raft_lite::{
     GroupId, GroupStatus, MemberProgress, Membership, MembershipChange, NewReplica, NodeId,
     ReplicaId, Role, simulation::SteppedRaft,
 };
-use rand::Rng;
+use rand::RngExt;
 
 use crate::{Sim, pick};
 

@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use prost::Message;
 use raft_lite::{FetchReply, GroupId, NodeId, RaftMessage, Transport};
-use rand::{Rng, rngs::SmallRng};
+use rand::{RngExt, rngs::SmallRng};
 
 /// The longest delay of a message that comes late: ten election timeouts.
 const LATEST: Duration = Duration::from_secs(2);

@@ -11,7 +11,7 @@ use raft_lite::{
     BootTime, Clock, Config, GroupId, GroupStatus, LogState, LogStore, NodeId, Parts, RaftMessage,
     planted, simulation::SteppedRaft,
 };
-use rand::{Rng, rngs::SmallRng};
+use rand::{RngExt, rngs::SmallRng};
 
 use crate::{
     clock::{MOST_DRIFT_PPM, SimClock},

@@ -14,7 +14,7 @@ use raft_kv_topology::{
     node_number,
 };
 use raft_lite::{GroupId, Index};
-use rand::Rng;
+use rand::RngExt;
 
 use crate::{Sim, pick};
 

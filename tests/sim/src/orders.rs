@@ -7,7 +7,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use raft_kv_topology::{Refusal, ShardChange, ShardRecord};
 use raft_lite::{CommandOutcome, Epoch, GroupId, Index, NodeId, RequestError};
-use rand::Rng;
+use rand::RngExt;
 
 use crate::Sim;
 

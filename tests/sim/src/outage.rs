@@ -10,7 +10,7 @@ use raft_kv_topology::{
     meta::{KeyspaceState, Operation},
 };
 use raft_lite::{GroupId, NodeId};
-use rand::{Rng, seq::SliceRandom};
+use rand::{RngExt, seq::SliceRandom};
 
 use crate::{Sim, pick};
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use raft_kv_topology::{Allowance, Phase, ShardChange, node_number};
 use raft_lite::NodeId;
-use rand::Rng;
+use rand::RngExt;
 
 use crate::{Climate, Sim, clock::FIRST_UNIX_MILLIS, name_of, pick};
 

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use raft_kv_topology::{Slot, transaction::Heard};
 use raft_lite::{Command, CommandOutcome, GroupId};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 use crate::{Summary, pick};
 use history::History;

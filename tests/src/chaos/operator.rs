@@ -6,7 +6,7 @@ use std::{
 };
 
 use raft_kv_client::{Activation, Admin, Change, RaftKVClient, Rollback};
-use rand::{Rng, rngs::StdRng, seq::IteratorRandom};
+use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
 use tokio::time::sleep;
 
 use super::{ENDS_WITHIN, Reshape, is_done};

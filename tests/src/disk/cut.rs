@@ -7,7 +7,7 @@ use std::{
     path::Path,
 };
 
-use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 
 use super::records::{Names, Records, is_folder};
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fs, time::Duration};
 
 use raft_kv_proto::{message, v1::PutRequest};
 use raft_kv_tests::{Cluster, ClusterOptions, Node, generator, grpc, http, wait_for};
-use rand::Rng;
+use rand::RngExt;
 
 /// The deadline for a node to detect a problem.
 const NOTICED_WITHIN: Duration = Duration::from_secs(20);

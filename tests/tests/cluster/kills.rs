@@ -10,7 +10,7 @@ use std::{
 
 use raft_kv_client::RaftKVClient;
 use raft_kv_tests::{Cluster, ClusterOptions, Load, LoadOptions, generator, sized};
-use rand::Rng;
+use rand::RngExt;
 use tokio::{task::JoinSet, time::timeout};
 
 use crate::counter;

@@ -20,7 +20,7 @@ use raft_kv_tests::{
     files::files_with_suffix,
     generator, wait_for,
 };
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 
 use crate::counter;
 

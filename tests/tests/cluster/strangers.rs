@@ -8,7 +8,7 @@ use raft_kv_proto::{
     v1::{Hello, PeerFrame, ScanShardRequest, raft_client::RaftClient},
 };
 use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, eventually, http};
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,

@@ -18,7 +18,7 @@ use raft_kv_tests::{
     Cluster, ClusterOptions, NodeOptions, Signal, cli, eventually, files::copy_folder, generator,
     http,
 };
-use rand::{Rng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, rngs::StdRng, seq::SliceRandom};
 
 use crate::{PATIENCE, WHOLE_WITHIN, seconds};
 

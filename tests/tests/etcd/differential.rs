@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 
 use etcd_client::{WatchFilterType, WatchOptions, WatchStream};
 use raft_kv_tests::{Etcd, Node, generator, http::Connection};
-use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 use serde_json::{Value, json};
 
 use crate::support::*;

@@ -15,7 +15,7 @@ use h2::RecvStream;
 use prost::Message;
 use raft_kv_plugin_etcd::protocol::{KeyValue, RangeRequest};
 use raft_kv_tests::{Metrics, Node, NodeOptions, generator, wait_for};
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use serde_json::{Value, json};
 use tokio::{net::TcpStream, time::timeout};
 use tonic::Code;

@@ -26,7 +26,7 @@ use raft_kv_tests::{
     },
     eventually, generator,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::time::sleep;
 
 use callers::Callers;

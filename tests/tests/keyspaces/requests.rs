@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raft_kv_plugin_kv::protocol::Command;
 use raft_kv_tests::{ClusterOptions, Metrics, Node, NodeOptions, cli, http::Response, wait_for};
-use rand::RngCore;
+use rand::Rng;
 
 pub const PATIENCE: Duration = Duration::from_secs(120);
 

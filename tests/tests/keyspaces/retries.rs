@@ -7,7 +7,7 @@ use raft_kv_proto::{
     v1::{self, objects_client::ObjectsClient},
 };
 use raft_kv_tests::{ClusterOptions, Node, cli, grpc, wait_for};
-use rand::RngCore;
+use rand::Rng;
 use serde_json::json;
 use tonic::Code;
 

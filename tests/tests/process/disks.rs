@@ -8,7 +8,7 @@ mod reclaim;
 use std::time::Duration;
 
 use raft_kv_tests::{Metrics, Node, wait_for};
-use rand::{RngCore, SeedableRng, rngs::SmallRng};
+use rand::{Rng, SeedableRng, rngs::SmallRng};
 
 const WITHIN: Duration = Duration::from_secs(120);
 const MIB: u64 = 1 << 20;

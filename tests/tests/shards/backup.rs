@@ -21,7 +21,7 @@ use futures::{StreamExt, stream};
 use raft_kv_backup::{Manifest, Options, Progress, Stage};
 use raft_kv_client::{Operation, RaftKVClient};
 use raft_kv_tests::{Node, NodeOptions};
-use rand::{RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use tempfile::TempDir;
 use tokio::sync::watch;
 

@@ -5,7 +5,7 @@
 
 use raft_kv_proto::slot_of;
 use raft_kv_tests::{Cluster, ClusterOptions, NodeOptions, generator, wait_for};
-use rand::RngCore;
+use rand::Rng;
 
 use crate::support::{OVER_WITHIN, done, id};
 

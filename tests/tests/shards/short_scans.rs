@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use raft_kv_client::{Operation, PutOptions};
 use raft_kv_proto::{message, v1::ScanRequest};
 use raft_kv_tests::{Cluster, ClusterOptions, Metrics, NodeOptions, eventually, generator, grpc};
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use crate::support::{OVER_WITHIN, SLOTS, client_of, done, said};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raft_kv_tests::Pace;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use serde_json::json;
 
 use crate::{

@@ -26,7 +26,7 @@ use raft_kv_tests::{
     chaos::{self, BRIEFLY, ENDS_WITHIN, FaultKind, Operator, inject_faults, renumbered},
     eventually, generator, sized, workspace,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tempfile::TempDir;
 use tokio::time::sleep;
 

@@ -9,7 +9,7 @@ use raft_kv_client::{EventKind, RaftKVClient, WatchOptions};
 use raft_kv_tests::{
     Metrics, Node, NodeOptions, WallClock, cli, eventually, files::files_below, wait_for,
 };
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 

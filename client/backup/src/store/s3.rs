@@ -18,7 +18,7 @@ use object_store::{
     multipart::{MultipartStore, PartId},
     path::Path as Key,
 };
-use rand::{RngCore, TryRngCore, rngs::OsRng};
+use rand::{Rng, rand_core::UnwrapErr, rngs::SysRng};
 use tokio::{
     runtime::{Builder, Runtime},
     task::coop::unconstrained,
@@ -125,7 +125,7 @@ impl Store for Bucket {
     /// Each writer adds an object, and goes on only if it then sees no other. Not every store has
     /// conditional writes.
     fn claim(&self, folder: &Path) -> io::Result<Option<Claim>> {
-        let own = format!("{CLAIM}{:016x}", OsRng.unwrap_err().next_u64());
+        let own = format!("{CLAIM}{:016x}", UnwrapErr(SysRng).next_u64());
         let is_alone = || {
             let entries = self.entries(folder);
             entries.map(|all| all.folders.is_empty() && all.files.keys().all(|name| *name == own))

@@ -2,7 +2,7 @@
 //! because scripts read it. On a terminal, the header is underlined, numbers are aligned on the
 //! right, and long cells wrap within their column.
 
-use comfy_table::{CellAlignment, ContentArrangement, Table, TableComponent, presets};
+use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use console::Term;
 use raft_kv_text::escape;
 
@@ -27,11 +27,11 @@ impl Layout {
         let Some((header, rows)) = rows.split_first() else { return String::new() };
         let mut table = Table::new();
         table
-            .load_preset(presets::NOTHING)
+            .load_style(presets::NOTHING)
             .set_header(header.as_ref())
             .add_rows(rows.iter().map(cells));
         if self != Self::Piped {
-            table.set_style(TableComponent::HeaderLines, '─');
+            table.style_mut().header_separator.fill = Some('─');
             for (place, column) in table.column_iter_mut().enumerate() {
                 if is_numeric(rows.iter().map(|row| row.as_ref()[place].as_str())) {
                     column.set_cell_alignment(CellAlignment::Right);
@@ -42,7 +42,8 @@ impl Layout {
     }
 
     fn render(self, mut table: Table) -> String {
-        table.set_style(TableComponent::VerticalLines, ' ');
+        let style = table.style_mut();
+        (style.header_lines.junction, style.content_lines.junction) = (Some(' '), Some(' '));
         for column in table.column_iter_mut() {
             column.set_padding((0, 1));
         }
@@ -61,7 +62,7 @@ pub fn table(rows: &[impl AsRef<[String]>]) -> String {
 /// Names and values for stdout, one pair per row.
 pub fn fields(rows: &[[String; 2]]) -> String {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).add_rows(rows.iter().map(cells));
+    table.load_style(presets::NOTHING).add_rows(rows.iter().map(cells));
     Layout::of_stdout().render(table)
 }
 

@@ -71,7 +71,7 @@ impl Network {
             let relay = Relay { route: peer.config.dial.clone(), hello };
             Path::new(target.config.dial.through(relay), Some(peer.config.node_id.clone()))
         };
-        able.choose_multiple(&mut rand::rng(), CANDIDATES).into_iter().map(path).collect()
+        able.sample(&mut rand::rng(), CANDIDATES).into_iter().map(path).collect()
     }
 
     /// Relays a connection until it ends. `accepted` is called once its hello is accepted.

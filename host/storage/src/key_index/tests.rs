@@ -1,6 +1,6 @@
 use std::{collections::BTreeSet, thread};
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tempfile::TempDir;
 
 use super::{rows::MOST_KEY_BYTES, upkeep::FIRST_CREDIT, *};

@@ -11,7 +11,7 @@ use std::{
 };
 
 use raft_lite::{GroupId, Index, LogPosition, Term};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 use super::*;
 use crate::{

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use raft_kv_golden::sized;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tempfile::TempDir;
 
 use super::{witness::newest_append_file, *};

@@ -17,7 +17,7 @@ use raft_kv_topology::{
     },
     slot_of,
 };
-use rand::{Rng, rngs::SmallRng};
+use rand::{RngExt, rngs::SmallRng};
 
 use super::NAMES;
 

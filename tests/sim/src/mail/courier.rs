@@ -6,7 +6,7 @@ use raft_kv_topology::{
     ShardRecord, Slot,
     mail::{Channel, Deliver, Hold, Letter, Order, Receipt, Scope, Settle, letter_key},
 };
-use rand::{Rng, seq::IteratorRandom};
+use rand::{RngExt, seq::IteratorRandom};
 
 use super::{
     NAMES, World,

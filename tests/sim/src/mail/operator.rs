@@ -8,7 +8,7 @@ use raft_kv_topology::{
     mail::{Mend, MendAction, Order},
 };
 use raft_lite::{GroupId, Membership, NodeId, ReplicaId};
-use rand::{Rng, seq::IteratorRandom};
+use rand::{RngExt, seq::IteratorRandom};
 
 use super::{
     NAMES, World,

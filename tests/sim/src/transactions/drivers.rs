@@ -6,7 +6,7 @@ use raft_kv_topology::{
     transaction::{Call, Checked, Cleanup, Coordinator, Ending, Heard, Next},
 };
 use raft_lite::{Command, CommandOutcome, Rejection};
-use rand::{Rng, seq::SliceRandom};
+use rand::{RngExt, seq::SliceRandom};
 
 use super::{
     LONGEST_STALL_MS, World, all_slots,

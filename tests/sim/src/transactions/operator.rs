@@ -9,7 +9,7 @@ use raft_kv_topology::{
     transaction::{HOME_KEY, Host},
 };
 use raft_lite::{GroupId, ReplicaId};
-use rand::Rng;
+use rand::RngExt;
 
 use super::World;
 

@@ -5,7 +5,7 @@ use raft_kv_topology::{
     transaction::{Host, LockId, may_read_together, time_of_read},
 };
 use raft_lite::{GroupId, planted};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{
     LONGEST_STALL_MS, World, all_slots,

@@ -1,7 +1,7 @@
 //! Random changes of users and roles, and random requests by those users.
 
 use raft_kv_tests::{Etcd, generator};
-use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 use serde_json::{Value, json};
 
 use super::normalize;

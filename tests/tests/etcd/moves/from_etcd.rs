@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, process::Command};
 
 use raft_kv_tests::{Etcd, NodeOptions, ReservedPort, binary, etcdctl, generator, wait_for};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::{Value, json};
 
 use super::{check, import};
@@ -16,7 +16,7 @@ fn ask(address: SocketAddr, path: &str, body: &Value) -> Value {
     answer
 }
 
-fn random_write(random: &mut impl Rng) -> (&'static str, Value) {
+fn random_write(random: &mut impl RngExt) -> (&'static str, Value) {
     let [key, other] = [(); 2].map(|()| base64([random.random_range(b'a'..b'm')]));
     let lease: i64 = random.random_range(1..4);
     let put = json!({ "key": key, "value": other, "lease": lease * random.random_range(0..2_i64) });

@@ -4,7 +4,7 @@
 use std::{fs, path::PathBuf, thread, time::Duration};
 
 use raft_kv_tests::{Node, NodeOptions, cli, wait_for};
-use rand::{Rng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, rngs::StdRng, seq::SliceRandom};
 use serde_json::{Value, json};
 
 use super::{Language, client, edit, refusal, tool};

@@ -10,7 +10,7 @@ use std::{
 };
 
 use raft_kv_client::RaftKVClient;
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::{task::JoinSet, time::sleep};

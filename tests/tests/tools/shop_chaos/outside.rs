@@ -18,7 +18,7 @@ use raft_kv_tests::{
     chaos::{self, ENDS_WITHIN},
     cli, eventually, generator, shop_module,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use serde_json::Value;
 use tokio::time::sleep;
 

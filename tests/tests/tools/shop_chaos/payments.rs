@@ -9,7 +9,7 @@ use std::{
 
 use raft_kv_sdk::http::{Request, Response};
 use raft_kv_tests::{MockEndpoint, chaos::ENDS_WITHIN, eventually};
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use serde_json::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(1);

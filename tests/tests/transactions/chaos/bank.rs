@@ -5,7 +5,7 @@
 use std::sync::Mutex;
 
 use raft_kv_client::{AtomicOutcome, RaftKVClient};
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 const ACCOUNTS: usize = 12;
 const DEPOSIT: i64 = 100;

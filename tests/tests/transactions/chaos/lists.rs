@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use raft_kv_client::{Call, RaftKVClient};
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use super::checker::{Access, Committed, Lists, check};
 

@@ -17,7 +17,7 @@ fn options() -> NodeOptions {
 }
 
 fn hash(token: &str) -> String {
-    format!("sha256:{:x}", Sha256::digest(token))
+    format!("sha256:{}", hex::encode(Sha256::digest(token)))
 }
 
 fn writer(token: &str) -> Value {

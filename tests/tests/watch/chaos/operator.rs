@@ -11,7 +11,7 @@ use raft_kv_tests::{
     chaos::{ENDS_WITHIN, Reshape, is_done, renumbered},
     eventually, workspace,
 };
-use rand::{Rng, rngs::StdRng, seq::IteratorRandom};
+use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
 use tokio::time::sleep;
 
 use super::{NODES, REPLICAS, SLOTS, losses::Losses};

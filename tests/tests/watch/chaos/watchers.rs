@@ -9,7 +9,7 @@ use std::{
 
 use futures::StreamExt;
 use raft_kv_tests::{Cluster, chaos::ENDS_WITHIN, eventually};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::{
     task::JoinSet,
     time::{sleep, timeout},

@@ -11,7 +11,7 @@ use std::{
 };
 
 use raft_kv_client::{AtomicOutcome, EventKind, Operation, Outcome, PutOptions, RaftKVClient};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{task::JoinSet, time::sleep};
 
 use super::{SLOTS, slot_of};

@@ -63,7 +63,7 @@ mod tests {
     use std::ops::ControlFlow;
 
     use raft_kv_sandbox::MemoryStorage;
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     use super::*;
 

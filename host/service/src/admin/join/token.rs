@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raft_kv_topology::meta::{
     Change, META_NAME, PutJoinToken, PutNode, SpendJoinToken, check_node_id,
 };
-use rand::RngCore;
+use rand::Rng;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 use tokio::time::timeout;

@@ -3,7 +3,7 @@
 //! A program has one right outcome, since the test can order all that it awaits side by side. So a branch
 //! calls no object, and a child in a branch begins with a request, and is the program's last.
 
-use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 use serde::Serialize;
 
 /// Keeps the waits' times, which follow from the ids, within a day.
