@@ -27,9 +27,11 @@ PROFILE_FLAG := $(if $(filter release,$(EVERYDAY)),--release)
 OPTIONS := $(PROFILE_FLAG) $(WORKSPACE)
 OPTIMISED := $(if $(filter dev,$(CHOSEN)),,--release) $(WORKSPACE)
 SIMULATOR := $(PROFILE_FLAG) --workspace --bin raft-lite-sim $(CARGO_FLAGS)
+# The SDK's sources are older than these two lints, and an edit would give each shipped module a new hash and version.
+LINTS := -D warnings -A clippy::chunks_exact_to_as_chunks -A clippy::some_filter
 # With the profile test, clippy checks a program's tests.
 LINT_SIMULATOR := for profile in dev test; do \
-	$(CARGO) clippy --profile $$profile --workspace --bin raft-lite-sim $(CARGO_FLAGS) -- -D warnings || exit; done
+	$(CARGO) clippy --profile $$profile --workspace --bin raft-lite-sim $(CARGO_FLAGS) -- $(LINTS) || exit; done
 # The tests' nodes compile each module once. tests/src/compiled.rs prunes this folder.
 ARTIFACTS := $(PROGRAMS)/artifacts
 TEST_ENV := RAFTKV_SHARED_ARTIFACTS='$(ARTIFACTS)' CARGO='$(CARGO)' CARGO_OPTIONS='$(OPTIONS)' RAFTKV_TEST_BINARIES='$(PROGRAMS)'
@@ -80,7 +82,7 @@ build: node-deps ## Build all libraries and programs, optimised, into target/rel
 
 check: deps ## Check without starting nodes: format, lints, unit tests, 100 seeds of the simulator
 	$(CARGO) fmt --all --check
-	$(CARGO) clippy $(OPTIONS) --all-targets -- -D warnings
+	$(CARGO) clippy $(OPTIONS) --all-targets -- $(LINTS)
 	$(LINT_SIMULATOR)
 	$(CARGO) test $(OPTIONS) --lib --bins
 	@$(MAKE) --no-print-directory sim SIM_SEEDS=100
@@ -171,7 +173,7 @@ lint: deps ## Check format, lints, documentation, and the crates depended on
 	@scripts/install-deps.sh lint
 	$(CARGO) fmt --all --check
 	$(LINT_SIMULATOR)
-	$(CARGO) clippy $(OPTIONS) --all-targets -- -D warnings
+	$(CARGO) clippy $(OPTIONS) --all-targets -- $(LINTS)
 	@# Not an attribute in the SDK: the committed plugin carries the hash of the SDK's sources.
 	$(CARGO) clippy $(PROFILE_FLAG) -p raft-kv-sdk --features objects,prost $(CARGO_FLAGS) -- -D missing_docs
 	RUSTDOCFLAGS='-D warnings' $(CARGO) doc $(OPTIONS) --no-deps

@@ -83,7 +83,7 @@ impl Budget {
 
     fn spend(&self) -> bool {
         let spend = |saved: u32| saved.checked_sub(EARNED_BY);
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend).is_ok()
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, spend).is_ok()
     }
 }
 

@@ -201,7 +201,7 @@ impl PluginEngine {
     pub(super) fn take_seat(&self) -> Result<Seat, HostError> {
         let seats = &self.seats;
         let more = |taken| (taken < seats.max).then_some(taken + 1);
-        match seats.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more) {
+        match seats.taken.try_update(Ordering::Relaxed, Ordering::Relaxed, more) {
             Ok(_) => Ok(Seat(seats.clone())),
             Err(_) => Err(HostError::TooManyExecutors { max: seats.max }),
         }
@@ -234,7 +234,7 @@ impl Places {
 
     pub(super) fn take(self: &Arc<Self>) -> Result<Place, HostError> {
         let more = |taken| (taken < self.max).then_some(taken + 1);
-        match self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more) {
+        match self.taken.try_update(Ordering::Relaxed, Ordering::Relaxed, more) {
             Ok(_) => Ok(Place(Arc::clone(self))),
             Err(_) => Err(HostError::TooManyExecutors { max: self.max }),
         }

@@ -118,7 +118,7 @@ impl Protection {
     fn reserve_runs(&mut self, floor: u8) -> bool {
         let runs = self.pages.runs(|lease| lease > floor).count();
         let replace = |total| Some(total - self.runs + runs).filter(|sum| *sum <= MAX_TOTAL_RUNS);
-        let fits = runs <= MAX_RUNS && TOTAL_RUNS.fetch_update(Relaxed, Relaxed, replace).is_ok();
+        let fits = runs <= MAX_RUNS && TOTAL_RUNS.try_update(Relaxed, Relaxed, replace).is_ok();
         match fits {
             true => self.runs = runs,
             false => self.release(),

@@ -166,7 +166,8 @@ pub(crate) fn state_of(positions: &[ReadPosition]) -> Bytes {
 
 /// Whether later snapshots can stand in for those of a [state](state_of). Here a transaction within one shard counts too.
 pub(crate) fn continues(state: &[u8], positions: &[ReadPosition], agreement: Agreement) -> bool {
-    let before = state.chunks_exact(16).map(|mut shard| (shard.get_u64(), shard.get_u64()));
+    let before = state.as_chunks::<16>().0.iter().map(|shard| &shard[..]);
+    let before = before.map(|mut shard| (shard.get_u64(), shard.get_u64()));
     let before = BTreeMap::from_iter(before);
     positions.iter().all(|position| {
         let last = match agreement {

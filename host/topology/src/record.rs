@@ -384,8 +384,8 @@ impl ApplyState {
     pub fn encode(&self) -> [u8; Self::LEN] {
         let mut bytes = [0; Self::LEN];
         let fields = [self.applied.index.0, self.applied.term.0, self.time_ms, self.state_hash];
-        for (chunk, field) in bytes.chunks_exact_mut(8).zip(fields) {
-            chunk.copy_from_slice(&field.to_le_bytes());
+        for (chunk, field) in bytes.as_chunks_mut().0.iter_mut().zip(fields) {
+            *chunk = field.to_le_bytes();
         }
         bytes
     }

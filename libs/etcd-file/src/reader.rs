@@ -5,6 +5,7 @@ use std::{
     io::{self, BufReader, Read, Seek},
 };
 
+use digest_io::IoWrapper;
 use prost::{Message, bytes::Bytes};
 use raft_kv_plugin_etcd::protocol::{KeyValue, Position};
 use sha2::{Digest, Sha256};
@@ -87,12 +88,13 @@ impl Reader {
 }
 
 fn check_sum(mut file: &File, length: u64) -> Result<[u8; 32], Error> {
-    let (mut hasher, mut stored) = (Sha256::new(), vec![0; (length % SECTOR_BYTES) as usize]);
+    let (mut hasher, mut stored) =
+        (IoWrapper(Sha256::new()), vec![0; (length % SECTOR_BYTES) as usize]);
     file.rewind()?;
     let database = file.take(length - stored.len() as u64);
     io::copy(&mut BufReader::with_capacity(1 << 20, database), &mut hasher)?;
     file.read_exact(&mut stored)?;
-    let sum: [u8; 32] = hasher.finalize().into();
+    let sum: [u8; 32] = hasher.0.finalize().into();
     if stored.is_empty() || stored == sum {
         Ok(sum)
     } else {

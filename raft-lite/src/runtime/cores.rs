@@ -55,7 +55,7 @@ impl Cores {
 
     pub(super) fn take_spare(&self) -> bool {
         let more = |turns| (turns < self.count()).then_some(turns + 1);
-        self.turns.fetch_update(Relaxed, Relaxed, more).is_ok()
+        self.turns.try_update(Relaxed, Relaxed, more).is_ok()
     }
 
     pub(super) fn give_back(&self) {

@@ -13,7 +13,8 @@ use crate::{private, probe};
 
 /// Methods that change an atomic, a lock's value or a thread-local.
 const CHANGE: &str = "store swap compare_exchange compare_exchange_weak fetch_add fetch_sub \
-    fetch_and fetch_or fetch_xor fetch_max fetch_min fetch_update lock write set with_borrow_mut";
+    fetch_and fetch_or fetch_xor fetch_max fetch_min fetch_update try_update lock write set \
+    with_borrow_mut";
 const WIDE: &str = "u64 i64 u128 i128";
 
 pub fn warnings(block: &ItemImpl) -> Tokens {

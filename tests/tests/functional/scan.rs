@@ -197,8 +197,8 @@ async fn a_scan_beside_writers_is_in_order_and_misses_nothing_old() {
     let writer = {
         let client = client.clone();
         tokio::spawn(async move {
-            for n in 0.. {
-                let key = format!("scan/busy/{:05}new", n % 1000);
+            for n in (0..1000).cycle() {
+                let key = format!("scan/busy/{n:05}new");
                 client.put(key, "new").await.unwrap();
             }
         })

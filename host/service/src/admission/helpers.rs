@@ -63,7 +63,7 @@ impl MethodCost {
             self.cold_queries.store(COLD_QUERIES, Relaxed);
         } else {
             let fewer = |left: u32| (left > 0).then(|| left.saturating_sub(queries as u32));
-            self.cold_queries.fetch_update(Relaxed, Relaxed, fewer).ok();
+            self.cold_queries.try_update(Relaxed, Relaxed, fewer).ok();
         }
     }
 
@@ -122,7 +122,7 @@ impl Helpers {
             (noted | LONG_RUNS == query_hash | LONG_RUNS && noted & LONG_RUNS > 0)
                 .then(|| noted - 1)
         };
-        self.long[query_hash as usize % PLACES].fetch_update(Relaxed, Relaxed, fewer).is_ok()
+        self.long[query_hash as usize % PLACES].try_update(Relaxed, Relaxed, fewer).is_ok()
     }
 
     /// Runs `work` on a blocking thread, unless no helper is free in time.

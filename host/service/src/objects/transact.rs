@@ -83,6 +83,10 @@ impl NamedCall {
 
 impl ObjectFront {
     /// Runs calls together or not at all. Only methods require a plugin with objects.
+    #[expect(
+        clippy::result_large_err,
+        reason = "a transaction has one result, which is seldom moved"
+    )]
     pub async fn transact(
         &self,
         calls: &[NamedCall],

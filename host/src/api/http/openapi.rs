@@ -9,7 +9,10 @@ use axum::{
 use http::{header, request::Parts};
 use raft_kv_proto::keyspace::KEYSPACE_METADATA;
 use serde_json::{Value, json};
-use utoipa::openapi::path::{HttpMethod::Get, ParameterIn};
+use utoipa::openapi::{
+    RefOr,
+    path::{HttpMethod::Get, ParameterIn},
+};
 
 use super::{
     Fronts,
@@ -60,7 +63,7 @@ fn document() -> Value {
         admin.flat_map(|(_, item)| [&mut item.post, &mut item.put, &mut item.delete]).flatten()
     {
         let key = <IdempotencyKey as utoipa::IntoParams>::into_params(|| None);
-        change.parameters.get_or_insert_default().extend(key);
+        change.parameters.get_or_insert_default().extend(key.into_iter().map(RefOr::T));
     }
     let meaning = "The keyspace; by default the user's home, or `default`. The path may instead \
                    begin with `/ks/{keyspace}`.";
@@ -69,7 +72,7 @@ fn document() -> Value {
         let operations = [&mut item.get, &mut item.post, &mut item.put, &mut item.delete];
         for (method, operation) in ["GET", "POST", "PUT", "DELETE"].into_iter().zip(operations) {
             if let Some(operation) = operation.as_mut().filter(|_| acts_on_keyspace(method, path)) {
-                operation.parameters.get_or_insert_default().push(keyspace.clone());
+                operation.parameters.get_or_insert_default().push(RefOr::T(keyspace.clone()));
             }
         }
     }

@@ -16,7 +16,7 @@ use futures::{FutureExt, future::BoxFuture};
 use http::{HeaderName, HeaderValue, Uri, header};
 use raft_kv_service::{Caller, with_caller, with_request_id};
 use utoipa::openapi::{
-    OpenApi,
+    OpenApi, RefOr,
     path::{HttpMethod, Operation, ParameterIn},
 };
 
@@ -160,7 +160,12 @@ impl Endpoint {
 
 impl Accepted {
     fn of(operation: &Operation, is_read: bool) -> Self {
-        let all = || operation.parameters.iter().flatten();
+        let all = || {
+            operation.parameters.iter().flatten().map(|one| match one {
+                RefOr::T(parameter) => parameter,
+                RefOr::Ref(_) => unreachable!("each route spells out its parameters"),
+            })
+        };
         let in_query = all().filter(|one| matches!(one.parameter_in, ParameterIn::Query));
         Accepted {
             parameters: in_query.map(|one| one.name.clone()).collect(),

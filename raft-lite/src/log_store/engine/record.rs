@@ -43,9 +43,7 @@ pub(super) fn decode(record: &[u8]) -> Result<LogState, String> {
     if record.len() != RECORD_BYTES {
         return Err(format!("its record has {} bytes instead of {RECORD_BYTES}", record.len()));
     }
-    let mut numbers = rest
-        .chunks_exact(8)
-        .map(|bytes| u64::from_le_bytes(bytes.try_into().expect("a chunk has eight bytes")));
+    let mut numbers = rest.as_chunks().0.iter().copied().map(u64::from_le_bytes);
     let mut next = || numbers.next().expect("the length was checked");
     let term = Term(next());
     let vote = ReplicaId(next());

@@ -269,14 +269,14 @@ fn damaged_group_is_reported_and_can_be_replaced_while_others_go_on() {
 #[test]
 fn one_thread_reading_two_stores_gets_each_its_own_entries() {
     let stores = [EngineSubject::new(TINY), EngineSubject::new(TINY)];
-    for (subject, letter) in stores.iter().zip([b'a', b'b']) {
+    for (subject, letter) in stores.iter().zip(*b"ab") {
         // The same sizes at the same places: raft-engine's cache takes one for the other.
         let data = Bytes::from(vec![letter; 100]);
         let append = LogChange::Append(vec![LogEntry::new(Index(6), Term(6), data)]);
         write(subject.store(), [(GroupId(1), create(INITIAL_POSITION)), (GroupId(1), append)]);
     }
     for _ in 0..2 {
-        for (subject, letter) in stores.iter().zip([b'a', b'b']) {
+        for (subject, letter) in stores.iter().zip(*b"ab") {
             let read = subject.store().entries(GroupId(1), Index(6), Index(7), u64::MAX);
             assert!(read.unwrap()[0].payload().iter().all(|byte| *byte == letter));
         }

@@ -66,7 +66,7 @@ impl Service {
         let status = *self.stored.entry(key.into()).or_insert(if luck == 0 { 500 } else { 200 });
         let response =
             Response::new(status).with_header("idempotent-replayed", is_repeat.to_string());
-        (Some(response.with_body("{}")).filter(|_| luck != 1), luck == 2)
+        ((luck != 1).then(|| response.with_body("{}")), luck == 2)
     }
 }
 

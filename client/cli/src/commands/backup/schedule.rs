@@ -39,7 +39,7 @@ pub async fn back_up_every(
         sleep(interval.saturating_sub(began.elapsed())).await;
         began = Instant::now();
         summaries = back_up(remote, create, options).await.unwrap_or_else(|failure| {
-            crate::report(&failure, printer.output, retry);
+            _ = crate::report(&failure, printer.output, retry);
             Vec::new()
         });
     }

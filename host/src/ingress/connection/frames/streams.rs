@@ -39,9 +39,8 @@ pub(in crate::ingress::connection) struct Excess {
 impl Excess {
     /// Fails with the reset after which a client may send the request again.
     pub(in crate::ingress::connection) fn admit(&self) -> Result<(), h2::Error> {
-        let take = |count: &AtomicUsize| {
-            count.fetch_update(Relaxed, Relaxed, |n| n.checked_sub(1)).is_ok()
-        };
+        let take =
+            |count: &AtomicUsize| count.try_update(Relaxed, Relaxed, |n| n.checked_sub(1)).is_ok();
         match take(&self.within) || !take(&self.beyond) {
             true => Ok(()),
             false => Err(h2::Reason::REFUSED_STREAM.into()),

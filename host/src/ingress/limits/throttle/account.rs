@@ -66,7 +66,7 @@ pub(crate) struct Place(Arc<AtomicU64>);
 impl Place {
     fn take(count: &Arc<AtomicU64>, limit: u64) -> Option<Place> {
         let one_more = |taken: u64| (limit == 0 || taken < limit).then_some(taken + 1);
-        count.fetch_update(Relaxed, Relaxed, one_more).ok().map(|_| Place(Arc::clone(count)))
+        count.try_update(Relaxed, Relaxed, one_more).ok().map(|_| Place(Arc::clone(count)))
     }
 }
 
