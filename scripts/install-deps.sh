@@ -9,7 +9,7 @@
 #   test     that, cargo-nextest, git and xz
 #   lint     what `build` installs, and cargo-deny
 #   plugins  a compiler for wasm32-unknown-unknown; `has-plugins` only tells by its exit code whether there is one
-#   node     Node.js and npm
+#   node     nothing; it fails without Node.js 26 and npm, as do `dist` and `tools`
 #   browser  Chromium, unless CHROMIUM names one
 #   compare  what `run` installs, etcd's server, wrk and Python
 #   profile  what `run` installs, perf, Python and Perl; and flamegraph.pl, in the same folder as the tools below
@@ -128,21 +128,17 @@ check_dist() {
     has dpkg-shlibdeps || need "the Debian package is made by dpkg's tools" dpkg-dev
 }
 
+# Debian's and Ubuntu's packages are too old.
 check_node() {
-    has node || need "the console, a client and some plugins are in TypeScript" nodejs
-    has npm || need "their packages are installed by npm" npm
+    if ! has node || ! has npm || ! is_at_least v26 "$(node --version)"; then
+        give_up "the console, a client and some plugins require Node.js 26 or later, and npm: install them from https://nodejs.org${1:-}"
+    fi
 }
 
 check_clients() {
     [ "${DIST_CLIENTS:-}" != no ] || return 0
-    check_node
+    check_node ', or set DIST_CLIENTS=no'
     python3 -c 'import ensurepip, venv' 2>/dev/null || need "pip installs the builder of the client's wheel" python3-venv
-}
-
-# Before the long build. Ubuntu 22.04 has Node.js 12.
-check_node_version() {
-    [ "${DIST_CLIENTS:-}" = no ] || is_at_least v18 "$(node --version)" ||
-        give_up "packing the clients requires Node.js 18 or later: install it, or set DIST_CLIENTS=no"
 }
 
 check_tools() {
@@ -398,6 +394,5 @@ case $purpose in build | test | lint) check_protoc_works ;; esac
 [ "$purpose" != lint ] || install_cargo_deny
 [ "$purpose" != profile ] || install_flamegraph
 [ "$purpose" != tools ] || install_tools
-[ "$purpose" != dist ] || check_node_version
 [ "$purpose" != manual ] || install_mdbook
 [ "$purpose" != python-lint ] || install_python_linters

@@ -70,9 +70,9 @@ lint() {
     mkdir apps
     cp "$root/scripts/tools/eslint.config.js" "$root/tests/tests/tools/templates/browser.ts" apps
     (cd "$root/plugins" && cp --parents ./*-ts/web/*.ts ./*-ts/tests/*.ts "$copy/apps")
-    node_modules/.bin/tsc --noEmit --strict --skipLibCheck --target es2023 --module preserve apps/browser.ts
+    node_modules/.bin/tsc --ignoreConfig --types node --noEmit --strict --skipLibCheck --target es2023 --module preserve apps/browser.ts
     cp "$root"/scripts/package-api/*.mts apps
-    node_modules/.bin/tsc --noEmit --strict --skipLibCheck --target es2023 --module nodenext apps/*.mts
+    node_modules/.bin/tsc --ignoreConfig --types node --noEmit --strict --skipLibCheck --target es2023 --module nodenext apps/*.mts
     node_modules/.bin/eslint --max-warnings 0 --config apps/eslint.config.js apps
 }
 

@@ -75,8 +75,6 @@ def start(bench: Bench, servers: int = 3) -> Cluster:
     if not server:
         raise PeerMissing("--restate named no folder with its npm packages")
     network.require_isolation()  # It looks for new releases even with telemetry off.
-    if int(run(["node", "--version"])[1:].partition(".")[0]) < 22:
-        raise PeerMissing("its SDK requires Node.js 22")
     cluster = Cluster(bench.folder("restate"))
     peers, admins = ([bench.port() for _ in range(servers)] for _ in range(2))
     for number, (peer, admin) in enumerate(zip(peers, admins)):

@@ -60,7 +60,7 @@ cp "$here/../../tests/fixtures/queue-0.1.2.wasm" .
 cp "$here"/../../libs/interface/tests/stubs/{awkward.ts,samples.json} test/{typed,page}.ts "$load" .
 "$programs/raft-kv-plugin" generate seats.wasm --lang typescript --out seats.ts
 ../package/node_modules/.bin/tsc --strict --noUnusedLocals --skipLibCheck --module nodenext --lib es2023 \
-    --typeRoots ../package/node_modules/@types typed.ts page.ts clients.ts
+    --typeRoots ../package/node_modules/@types --types node typed.ts page.ts clients.ts
 ../package/node_modules/.bin/tsc --strict --noEmit --skipDefaultLibCheck --module preserve --target es2023 \
     --customConditions browser --typeRoots none page.ts
 PROGRAMS=$programs node --test --test-concurrency 1 --test-timeout 180000 --test-reporter spec test/*.test.js

@@ -11,7 +11,10 @@ export default defineConfig(
   { languageOptions: { globals: { ...globals.nodeBuiltin, ...globals.browser } } },
   {
     files: ["src/**/*.{ts,tsx}"],
-    extends: [ts.configs.recommendedTypeChecked, hooks.configs["recommended-latest"]],
+    extends: [ts.configs.recommendedTypeChecked],
+    // The plugin's other rules are for React's compiler.
+    plugins: { "react-hooks": hooks },
+    rules: { "react-hooks/rules-of-hooks": "error", "react-hooks/exhaustive-deps": "error" },
     languageOptions: { parserOptions: { projectService: true } },
   },
 );

@@ -1,7 +1,7 @@
 /**
  * JSON that rounds no integer.
  *
- * Node.js 20 has no access to the text of a number, so such numbers pass through marked strings.
+ * Some browsers have no access to the text of a number, so such numbers pass through marked strings.
  * `lossless-json` does not serve here: it drops a member named `__proto__`.
  */
 

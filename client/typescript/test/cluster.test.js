@@ -40,7 +40,7 @@ test("the README's examples type-check, print their comments and let the process
   ok(local !== code);
   writeFileSync("readme.ts", local);
   const flags =
-    "--strict --skipLibCheck --module nodenext --lib es2023 --typeRoots ../package/node_modules/@types readme.ts";
+    "--strict --skipLibCheck --module nodenext --lib es2023 --typeRoots ../package/node_modules/@types --types node readme.ts";
   await run("../package/node_modules/.bin/tsc", flags.split(" "));
   const { stdout } = await run(process.execPath, ["readme.js"], { env: {} });
   deepEqual(stdout.trim().split("\n"), code.match(/(?<=; \/\/ ).*/g));

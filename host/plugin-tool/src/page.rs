@@ -74,7 +74,7 @@ fn bundle(project: &Path) -> Result<Files, BuildError> {
 
 fn program(project: &Path, name: &str) -> Result<Command, BuildError> {
     let mut places = project.ancestors().map(|above| above.join("node_modules/.bin").join(name));
-    let advice = "web/main.ts needs packages: run `npm install --save-dev typescript esbuild`";
+    let advice = "web/main.ts needs packages: run `npm install --save-dev typescript@6 esbuild`";
     let found = places.find(|path| path.is_file());
     let mut command = Command::new(found.ok_or_else(|| BuildError::Script(advice.to_owned()))?);
     command.current_dir(project).stdout(io::stderr());

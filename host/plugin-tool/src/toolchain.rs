@@ -78,7 +78,7 @@ pub enum BuildError {
     NoToolchain,
     /// No Node.js.
     #[error(
-        "there is no `{0}` on the PATH: a plugin in TypeScript requires Node.js 18 or later, and npm"
+        "there is no `{0}` on the PATH: a plugin in TypeScript requires Node.js 26 or later, and npm"
     )]
     NoNode(String),
     /// A program in TypeScript has a fault that its builder has not reported.

@@ -149,10 +149,12 @@ fn script(project: &Path, name: &str, packages: &[&str]) -> Result<Command, Buil
         to_stderr(&run(Command::new("npm").current_dir(project).args(install))?.trim());
     }
     if let Some(tool) = packages.iter().find(|tool| !has(tool)) {
-        let advice = format!("the build needs a package: run `npm install --save-dev {tool}`");
+        let version = if *tool == "typescript" { "@6" } else { "" };
+        let advice =
+            format!("the build needs a package: run `npm install --save-dev {tool}{version}`");
         return Err(BuildError::Script(advice));
     }
-    // Node.js 18 runs no TypeScript.
+    // Node.js would not find these sources, which import each other as `.js`.
     let start = format!(
         "const outfile = require('node:path').resolve('{SDK_FOLDER}/{name}.mjs');
          require('esbuild').buildSync({{ entryPoints: ['{SDK_FOLDER}/builder/{name}.ts'], outfile, bundle: true,

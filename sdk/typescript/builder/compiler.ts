@@ -5,4 +5,12 @@
 
 import { createRequire } from "node:module";
 
-export default createRequire(import.meta.url)("typescript") as unknown;
+const compiler = createRequire(import.meta.url)("typescript") as { version: string };
+
+// TypeScript 7 has another API, so this comes before any module of the builder uses it.
+if (!/^[56]\./.test(compiler.version)) {
+  console.error(`error: the builder cannot use TypeScript ${compiler.version}: run \`npm install --save-dev typescript@6\``);
+  process.exit(10);
+}
+
+export default compiler as unknown;

@@ -6,7 +6,6 @@
  */
 
 import { readFileSync, realpathSync } from "node:fs";
-import ts from "typescript";
 
 import { bundle } from "./bundle.js";
 import { Describer } from "./describe.js";
@@ -24,11 +23,6 @@ function nameAndVersion(): [string, string] {
 }
 
 try {
-  if (!ts.version.startsWith("5.")) {
-    throw new Fault(
-      `error: the builder cannot use TypeScript ${ts.version}: run \`npm install --save-dev typescript@5\``,
-    );
-  }
   const library = realpathSync(process.argv.at(-1) ?? "");
   const project = Project.checked(library);
   const description = new Describer(project).describe();

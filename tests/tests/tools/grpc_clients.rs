@@ -76,7 +76,7 @@ fn a_typescript_client_passes_the_scenario() {
     let folder = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink(Path::new(&modules), folder.path().join("node_modules")).unwrap();
     fs::copy(workspace().join("tests/clients/client.ts"), folder.path().join("client.ts")).unwrap();
-    let options = "--strict --skipLibCheck --target es2022 --module node16 client.ts";
+    let options = "--strict --skipLibCheck --target es2022 --module node16 --types node client.ts";
     stdout_of(program("tsc").current_dir(folder.path()).args(options.split(' ')));
     assert_passes(program("node").arg(folder.path().join("client.js")));
 }

@@ -55,7 +55,7 @@ impl Project {
     /// One with the source of the example, whose package is added as a user would.
     fn seats() -> Self {
         let project = Project::new("seats");
-        project.npm("install --no-audit --prefer-offline zod@4.6.7");
+        project.npm("install --no-audit --prefer-offline zod@4.7.4");
         project
             .write(&fs::read_to_string(workspace().join("plugins/seats-ts/src/index.ts")).unwrap());
         project

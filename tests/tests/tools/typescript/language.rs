@@ -180,5 +180,5 @@ fn the_template_runs_and_the_builder_names_each_mistake_with_its_line_and_remedy
     }
     let output = project.tool("build").env("PATH", "").output().unwrap();
     assert_eq!(output.status.code(), Some(3));
-    assert!(String::from_utf8_lossy(&output.stderr).contains("requires Node.js 18"));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("requires Node.js 26"));
 }
