@@ -7,9 +7,9 @@ use serde_json::json;
 use super::Project;
 use crate::stdout_of;
 
-const PACKAGES: &str = "@bufbuild/protobuf@2.17.0 @msgpack/msgpack@3.1.3 @noble/hashes@2.5.1 \
-    @paralleldrive/cuid2@3.3.0 croner@11.2.0 dayjs@1.11.23 decimal.js@10.6.0 fflate@0.8.4 immer@11.2.26 \
-    luxon@3.7.2 nanoid@5.1.16 semver@7.8.6 uuid@14.0.3 yjs@13.6.33 zod@4.7.4";
+const PACKAGES: &str = "@bufbuild/protobuf@2.17.0 @msgpack/msgpack@3.1.5 @noble/hashes@2.5.1 \
+    @paralleldrive/cuid2@3.3.0 croner@11.2.3 dayjs@1.11.23 decimal.js@10.6.0 fflate@0.8.4 immer@11.2.26 \
+    luxon@3.7.2 nanoid@6.0.2 semver@7.8.6 uuid@14.0.3 yjs@13.6.33 zod@4.7.4";
 
 /// Its last line has each expression's name and result, and the part to expect of the plugin's outcome.
 const IN_NODE: &str = "import('./src/expressions.js').then(({ expressions, exceptions }) => {

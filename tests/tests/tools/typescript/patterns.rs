@@ -20,7 +20,7 @@ const TOOL_CALLS: usize = 12;
 
 fn project() -> Project {
     let project = Project::new("patterns");
-    project.npm("install --no-audit --prefer-offline croner@11.2.0");
+    project.npm("install --no-audit --prefer-offline croner@11.2.3");
     let sources = workspace().join("tests/tests/tools/typescript/patterns");
     let read = |name: &str| fs::read_to_string(sources.join(name)).unwrap();
     let write = |file: &str, text: String| fs::write(project.folder.join(file), text).unwrap();

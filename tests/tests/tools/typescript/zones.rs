@@ -7,8 +7,8 @@ use serde_json::json;
 use super::Project;
 use crate::stdout_of;
 
-const PACKAGES: &str = "@date-fns/tz@1.5.0 tz-1.2@npm:@date-fns/tz@1.2.0 cron-parser@5.12.1 \
-    croner@11.2.0 date-fns@4.4.0 date-fns-tz@3.2.0 dayjs@1.11.23 luxon@3.7.2";
+const PACKAGES: &str = "@date-fns/tz@1.5.0 tz-1.2@npm:@date-fns/tz@1.2.0 cron-parser@5.12.2 \
+    croner@11.2.3 date-fns@4.4.0 date-fns-tz@3.2.0 dayjs@1.11.23 luxon@3.7.2";
 
 const COMPARER: &str = "// @ts-expect-error -- it has no types
     import { outcome } from './cases.js';
