@@ -316,9 +316,4 @@ export const exceptions = {
   japanese: "with a package",
   subtle: "@noble/hashes",
   compile: "a plugin compiles no code",
-  // Some versions of Node.js lack these, or are less exact.
-  math: "[-0.4875060250875107,0.00001,2.718281828459045,0,5,3,1e+308]",
-  groupBy: "[1,3]",
-  resolvers: "function",
-  windows: "[8364,376]",
 };

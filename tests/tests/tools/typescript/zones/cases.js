@@ -70,16 +70,16 @@ export const asInNode = {
         WINTER[name]("en-US", { timeZone: BERLIN, ...more }),
       ),
     ),
+  midnight: () => formatter({ ...CLOCK, hour12: false }).format(WINTER),
+  fixedOffset: () => wall("-0330", "2021-01-01"),
   mistakes: () =>
     [{ timeZone: "" }, { timeZone: "\ud800" }, { timeZone: "Factory" }, { day: "long" }, { ...DAY, dateStyle: "long" }]
       .map((options) => thrown(() => formatter(options)))
       .concat(thrown(() => formatter().format(NaN))),
 };
 
-/** Each with a part of the plugin's result or error. Versions of Node.js disagree on the first two. */
+/** Each with a part of the plugin's result or error. */
 export const others = {
-  midnight: [() => formatter({ ...CLOCK, hour12: false }).format(WINTER), "00:30:00"],
-  fixedOffset: [() => wall("-0330", "2021-01-01"), "12/31/2020, 20:30:00"],
   locale: [() => formatter({}, ["de", "en-US"]), "does not support the locale de"],
   british: [() => formatter({}, "en-GB"), "does not support the locale en-GB"],
   extension: [() => SUMMER.toLocaleString("en-US-u-ca-hebrew"), "does not support the locale"],
