@@ -49,7 +49,7 @@ ROCKSDB ?= auto
 .DEFAULT_GOAL := help
 .PHONY: help deps programs run cluster build check lint sim balancer-scale hostile fuzz fmt bench benchmarks bench-plugin bench-keyspaces compare measure profile plugins console dist clean-data
 .PHONY: test test-unit test-integration test-doc test-sim test-long test-tools test-clients test-console test-etcd upgrade-test check-api check-packages lint-scripts lint-typescript
-.PHONY: node-deps test-deps all-programs measurable testable test-programs sim-commit quick test-suites test-large test-release test-dist manual reference lint-chart left-out
+.PHONY: nodejs node-deps test-deps all-programs measurable testable test-programs sim-commit quick test-suites test-large test-release test-dist manual reference lint-chart left-out
 # Cargo uses all cores, and some tests measure.
 .NOTPARALLEL:
 
@@ -62,6 +62,10 @@ FIND_ROCKSDB = $(PROFILE_ENV) scripts/rocksdb.sh '$(ROCKSDB)'
 node-deps:
 	@scripts/install-deps.sh run
 	@$(FIND_ROCKSDB)
+
+# The first prerequisite of a command that needs Node.js, so that it fails before it compiles anything.
+nodejs:
+	@scripts/install-deps.sh node
 
 deps: ## Install what plain cargo commands need, and find, fetch or compile RocksDB; takes ROCKSDB=prebuilt or source
 	@scripts/install-deps.sh build
@@ -133,7 +137,7 @@ left-out:
 # With CHART=no, the tests of the packages leave out the Helm chart.
 CHART ?= yes
 test-tools: export PYTEST_ADDOPTS += $(if $(filter no,$(CHART)),--ignore-glob=*/test_helm.py)
-test-tools: testable ## Run the tests that need other tools: Python, Node.js, Prometheus, network namespaces; TESTS filters them
+test-tools: nodejs testable ## Run the tests that need other tools: Python, Node.js, Prometheus, network namespaces; TESTS filters them
 	@scripts/install-deps.sh plugins
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
 	@$(if $(if $(TESTS),$(filter go::,$(firstword $(TESTS))),all),CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/typescript.sh go)
@@ -142,7 +146,7 @@ test-tools: testable ## Run the tests that need other tools: Python, Node.js, Pr
 	PATH='$(TOOLS)/bin:$(TOOLS)/venv/bin:$(TOOLS)/node_modules/.bin':"$$PATH":/usr/sbin \
 		CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' NODE_PATH='$(TOOLS)/node_modules' $(RUN_TESTS) ignored tools $(TESTS)
 
-test-clients: all-programs ## Lint and pack the Python and TypeScript clients, and test the packages against three nodes
+test-clients: nodejs all-programs ## Lint and pack the Python and TypeScript clients, and test the packages against three nodes
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
 	@scripts/install-deps.sh browser
 	export CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' $(TEST_ENV); for language in python typescript; do \
@@ -150,7 +154,7 @@ test-clients: all-programs ## Lint and pack the Python and TypeScript clients, a
 		client/$$language/check.sh test '$(TOOLS)'/client-$$language '$(PROGRAMS)' || exit; \
 	done
 
-test-console: all-programs ## Drive the web console with Chromium against three nodes
+test-console: nodejs all-programs ## Drive the web console with Chromium against three nodes
 	@scripts/install-deps.sh plugins
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
 	CARGO_TARGET_DIR='$(abspath $(TARGET_DIR))' host/console/check.sh test '$(TOOLS)' '$(PROGRAMS)'
@@ -163,7 +167,7 @@ upgrade-test: testable ## Roll three nodes from the last release, or the commit 
 	$(PROFILE_ENV) scripts/build-base.sh '$(FROM)' '$(abspath $(TARGET_DIR))' dev
 	RAFTKV_TEST_PREVIOUS='$(abspath $(TARGET_DIR))/base/bin' $(RUN_TESTS) ignored cluster --test-threads 1 upgrade::rolling::
 
-test-release: all-programs ## Run the last release's clients against this node, and build its plugins with these SDKs
+test-release: nodejs all-programs ## Run the last release's clients against this node, and build its plugins with these SDKs
 	@scripts/install-deps.sh plugins
 	@CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/install-deps.sh tools
 	$(TEST_ENV) scripts/test-release.sh '$(FROM)' clients
@@ -267,9 +271,8 @@ test-dist: ## Use the npm packages and wheels in ./dist as a new user would
 	PATH='$(TOOLS)/venv/bin':"$$PATH" NODE_PATH='$(TOOLS)/node_modules' RAFTKV_TEST_DIST='$(CURDIR)/dist' \
 		RAFTKV_TEST_BINARIES='$(CURDIR)/dist/image/bin' pytest -p no:cacheprovider -p no:schemathesis tests/packaging/test_newcomer.py
 
-bench: node-deps ## Run the microbenchmarks
+bench: nodejs node-deps ## Run the microbenchmarks
 	@scripts/install-deps.sh plugins
-	@scripts/install-deps.sh node
 	$(PROFILE_CARGO) bench $(WORKSPACE) --bench '*'
 
 bench-plugin: node-deps ## Compare the plugin kv with the same code compiled natively, optimised
@@ -279,11 +282,10 @@ bench-keyspaces: node-deps ## Measure the creation and idle cost of 1,000 keyspa
 	$(PROFILE_CARGO) build $(WORKSPACE) --bin raft-kv --bin raft-kv-client --bin raft-kv-benchmark
 	$(DRIVER) keyspaces
 
-measurable: node-deps
+measurable: nodejs node-deps
 	@scripts/install-deps.sh compare
 	@$(if $(WITH_PGO),scripts/pgo.sh --check)
 	@scripts/install-deps.sh plugins
-	@scripts/install-deps.sh node
 # The load generator for NATS is built alone, or its features would rebuild wasmtime. It is copied
 # to its own name, and the next build puts the ordinary one back from cargo's cache.
 	if command -v nats-server >/dev/null; then \
@@ -328,8 +330,7 @@ plugins: ## Build the WebAssembly modules that ship with the node, in plugins/di
 	scripts/build-plugins.sh
 	CARGO_TARGET_DIR='$(TARGET_DIR)' scripts/typescript.sh engine
 
-console: ## Build the web console's files, in host/console/dist
-	@scripts/install-deps.sh node
+console: nodejs ## Build the web console's files, in host/console/dist
 	host/console/check.sh build '$(TOOLS)'
 
 manual: ## Build the manual into target/manual, and check its links

@@ -130,9 +130,17 @@ check_dist() {
 
 # Debian's and Ubuntu's packages are too old.
 check_node() {
-    if ! has node || ! has npm || ! is_at_least v26 "$(node --version)"; then
-        give_up "the console, a client and some plugins require Node.js 26 or later, and npm: install them from https://nodejs.org${1:-}"
+    if ! has node; then
+        problem="there is no node on the PATH"
+    elif ! is_at_least v26 "$(node --version)"; then
+        problem="$(command -v node) is $(node --version)"
+    elif ! has npm; then
+        problem="there is no npm on the PATH"
+    else
+        return 0
     fi
+    say "the console, a client and some plugins require Node.js 26 or later, and npm, but $problem"
+    give_up "install them from https://nodejs.org/en/download, and put them first on the PATH${1:-}"
 }
 
 check_clients() {
