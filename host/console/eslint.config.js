@@ -11,10 +11,8 @@ export default defineConfig(
   { languageOptions: { globals: { ...globals.nodeBuiltin, ...globals.browser } } },
   {
     files: ["src/**/*.{ts,tsx}"],
-    extends: [ts.configs.recommendedTypeChecked],
-    // The plugin's other rules are for React's compiler.
-    plugins: { "react-hooks": hooks },
-    rules: { "react-hooks/rules-of-hooks": "error", "react-hooks/exhaustive-deps": "error" },
+    // These rules know a ref of Preact only by a name that ends in `Ref`.
+    extends: [ts.configs.recommendedTypeChecked, hooks.configs.flat["recommended-latest"]],
     languageOptions: { parserOptions: { projectService: true } },
   },
 );

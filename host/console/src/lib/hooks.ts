@@ -1,6 +1,6 @@
 /** The states of a request: under way, failed or done. */
 
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { isOutage } from "../api/http";
 import { repeat } from "./time";
 
@@ -17,12 +17,14 @@ export interface Loaded<T> {
 export function useLoad<T>(key: string, load: (signal: AbortSignal) => Promise<T>, everyMs?: number): Loaded<T> {
   const [state, setState] = useState<{ key: string; data?: T; error?: Error }>({ key });
   const [round, setRound] = useState(0);
-  const latest = useRef(load);
-  latest.current = load;
+  const latestRef = useRef(load);
+  useLayoutEffect(() => {
+    latestRef.current = load;
+  });
   useEffect(() => {
     const stop = new AbortController();
     void repeat(async () => {
-      const outcome = await latest.current(stop.signal).then(
+      const outcome = await latestRef.current(stop.signal).then(
         (data) => ({ data }),
         (error: Error) => ({ error }),
       );
@@ -43,10 +45,10 @@ export interface Action {
 
 export function useAction(): Action {
   const [state, setState] = useState<{ isBusy: boolean; error?: Error }>({ isBusy: false });
-  const isBusy = useRef(false);
+  const isBusyRef = useRef(false);
   const run = async (work: () => unknown): Promise<void> => {
-    if (isBusy.current) return;
-    isBusy.current = true;
+    if (isBusyRef.current) return;
+    isBusyRef.current = true;
     setState({ isBusy: true });
     try {
       await work();
@@ -54,7 +56,7 @@ export function useAction(): Action {
     } catch (error) {
       setState({ isBusy: false, error: error as Error });
     }
-    isBusy.current = false;
+    isBusyRef.current = false;
   };
   return { ...state, run: (work) => void run(work) };
 }

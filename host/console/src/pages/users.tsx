@@ -47,10 +47,10 @@ function rolesOf({ roles }: User): string {
   return [...inCluster, ...inKeyspaces, ...(roles.home ? [`home ${roles.home}`] : [])].join(", ");
 }
 
-function TokenLine({ id, created_unix_ms, expires_unix_ms: ends }: Token) {
+function TokenLine({ id, created_unix_ms, expires_unix_ms: ends, now }: Token & { now: number }) {
   return (
     <div>
-      token {id} {ends && ends <= Date.now() ? <Badge tone="warn">expired</Badge> : null}
+      token {id} {ends && ends <= now ? <Badge tone="warn">expired</Badge> : null}
       <small class="muted">
         made {moment(created_unix_ms)}, {ends ? `valid until ${moment(ends)}` : "never expires"}
       </small>
@@ -61,7 +61,10 @@ function TokenLine({ id, created_unix_ms, expires_unix_ms: ends }: Token) {
 const COLUMNS: Column<User>[] = [
   { title: "User", cell: ({ name }) => <Text of={name} />, sort: ({ name }) => name },
   { title: "Roles", kind: "wide", cell: (user) => <Text of={rolesOf(user)} limit={1000} /> },
-  { title: "Tokens", cell: ({ tokens }) => tokens.map((token) => <TokenLine key={token.id} {...token} />) },
+  {
+    title: "Tokens",
+    cell: ({ tokens }) => tokens.map((token) => <TokenLine key={token.id} {...token} now={Date.now()} />),
+  },
   { title: "Certificates", cell: ({ certificates }) => <Text of={certificates.join(", ")} /> },
 ];
 

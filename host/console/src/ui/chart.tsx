@@ -1,6 +1,6 @@
 /** A chart over the history. Its legend shows the latest values, or those under the pointer. */
 
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
 import { type Maybe, clock } from "../lib/format";
 import type { Point } from "../model/monitor";
@@ -91,13 +91,19 @@ export function Chart<P extends { at: number }>(props: Props<P>) {
   const { title, history, series, format } = props;
   const [pointed, setPointed] = useState<Maybe>(null);
   const frame = useRef<HTMLDivElement>(null);
-  const plot = useRef<uPlot | null>(null);
-  const latest = useRef(props);
-  latest.current = props;
+  const plotRef = useRef<uPlot | null>(null);
+  const latestRef = useRef(props);
+  useLayoutEffect(() => {
+    latestRef.current = props;
+  });
   const labels = series.map(({ label }) => label).join();
   useEffect(() => {
-    const options = { ...optionsOf(latest.current, setPointed), width: frame.current!.clientWidth };
-    const made = (plot.current = new uPlot(options, [[], ...latest.current.series.map(() => [])], frame.current!));
+    const options = { ...optionsOf(latestRef.current, setPointed), width: frame.current!.clientWidth };
+    const made = (plotRef.current = new uPlot(
+      options,
+      [[], ...latestRef.current.series.map(() => [])],
+      frame.current!,
+    ));
     const resize = new ResizeObserver(([entry]) => made.setSize({ width: entry!.contentRect.width, height: HEIGHT }));
     resize.observe(frame.current!);
     return () => {
@@ -106,8 +112,8 @@ export function Chart<P extends { at: number }>(props: Props<P>) {
     };
   }, [labels]);
   useEffect(() => {
-    const lines = latest.current.series.map(({ value }) => history.map((point) => value(point) ?? null));
-    plot.current?.setData([history.map(({ at }) => at / 1000), ...lines.reverse()]);
+    const lines = latestRef.current.series.map(({ value }) => history.map((point) => value(point) ?? null));
+    plotRef.current?.setData([history.map(({ at }) => at / 1000), ...lines.reverse()]);
   }, [history, labels]);
   const point = history[pointed ?? history.length - 1];
   const legend = series.map(({ label, colour, value }) => (

@@ -69,7 +69,7 @@ export function Editor({ keyspace, name, onChange, stored }: Props & { stored: S
   const action = useAction();
   const dialog = useDialog();
   /** Whether an attempt since the last conflict may have taken effect. */
-  const isUncertain = useRef(false);
+  const isUncertainRef = useRef(false);
   const newer = conflict?.keyText === keyText ? conflict.stored : undefined;
   const base = newer === undefined ? stored : newer;
   const key = stored ? name : unescaped(keyText);
@@ -77,8 +77,8 @@ export function Editor({ keyspace, name, onChange, stored }: Props & { stored: S
   const refusal = mayWrite ? undefined : "Requires the role write on this key";
 
   const showConflict = (now: Stored | null): void => {
-    setConflict({ keyText, stored: now, mayBeOwn: isUncertain.current });
-    isUncertain.current = false;
+    setConflict({ keyText, stored: now, mayBeOwn: isUncertainRef.current });
+    isUncertainRef.current = false;
     if (stored && now && ttl === shownTtl) {
       const left = ttlOf(now);
       setShownTtl(left);
@@ -90,7 +90,7 @@ export function Editor({ keyspace, name, onChange, stored }: Props & { stored: S
     try {
       await change(base?.version ?? "0");
     } catch (error) {
-      isUncertain.current ||= error instanceof ApiError && error.leavesOutcomeOpen;
+      isUncertainRef.current ||= error instanceof ApiError && error.leavesOutcomeOpen;
       if (!hasCode(error, "version_mismatch") || !dialog.isOpen()) throw error;
       const now = await get(keyspace, key);
       if (!dialog.isOpen()) throw error;
