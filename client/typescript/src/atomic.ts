@@ -1,8 +1,7 @@
 /** Atomic batches and their JSON. */
 
-import { stringify } from "lossless-json";
 import { checkFields } from "./checks.js";
-import { type Bytes, bytes, field, json, percent, type Row, signed, ttl, unsigned } from "./encoding.js";
+import { type Bytes, bytes, field, json, percent, type Row, signed, stringify, ttl, unsigned } from "./encoding.js";
 import { invalid } from "./errors.js";
 import { decoded, type Request } from "./transport.js";
 

@@ -50,3 +50,19 @@ export function field(row: Row, name: Field): Buffer {
 export function json<T>(body: Buffer | string): T {
   return JSON.parse(body.toString()) as T;
 }
+
+/** Writes a `bigint` as a number, with all its digits. */
+export function stringify(value: object): string {
+  // TypeScript's libraries lack this function.
+  const { rawJSON } = JSON as JSON & { rawJSON: (text: string) => object };
+  return JSON.stringify(value, function (this: Record<string, unknown>, name, converted: unknown) {
+    // Many programs define `BigInt.prototype.toJSON`, which has made `converted` a string.
+    const given = this[name];
+    return typeof given === "bigint" ? rawJSON(String(given)) : converted;
+  });
+}
+
+/** A reviver that reads each number from its digits, and throws unless it is an integer. */
+export function asBigInt(_: string, value: unknown, context?: { source: string }): unknown {
+  return typeof value === "number" ? BigInt(context!.source) : value;
+}

@@ -2,7 +2,6 @@
  * JSON that rounds no integer.
  *
  * Some browsers have no access to the text of a number, so such numbers pass through marked strings.
- * `lossless-json` does not serve here: it drops a member named `__proto__`.
  */
 
 import { invalid } from "./errors.js";

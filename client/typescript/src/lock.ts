@@ -6,9 +6,8 @@
  * - A lost lock stays lost. Only its holder releases it, who may need time to stop.
  */
 
-import { parse, stringify } from "lossless-json";
 import { checkOptions, whole } from "./checks.js";
-import { bytes } from "./encoding.js";
+import { asBigInt, bytes, stringify } from "./encoding.js";
 import { badResponse, hasCode, invalid, LockHeldError, PluginError, RaftKVError, UnavailableError } from "./errors.js";
 import { isFault, Outage, retryPauseMs } from "./outage.js";
 import { pluginRequest, waiting } from "./plugin.js";
@@ -73,9 +72,9 @@ class Remote {
 
   /** Returns the lease's token, or `undefined` if the plugin refuses with the code `expected`. */
   async apply(command: Command, expected: number, options: CallOptions): Promise<bigint | undefined> {
-    const request = pluginRequest("apply", this.name, stringify({ ...command, lock: this.name }) ?? "");
+    const request = pluginRequest("apply", this.name, stringify({ ...command, lock: this.name }));
     const read = decoded((body) => {
-      const lease = parse(String(body), null, (digits) => BigInt(digits)) as { token?: unknown } | null;
+      const lease = JSON.parse(String(body), asBigInt) as { token?: unknown } | null;
       const token = command.op === "release" && lease === null ? command.token : lease?.token;
       // Any other 200, such as a proxy's, must not count as a renewal.
       if (typeof token !== "bigint" || token !== (command.token ?? token)) throw badResponse("it has no lease");
