@@ -130,7 +130,9 @@ impl Operator {
     async fn wait_until_whole(&self) {
         eventually("three voters in every group", WHOLE_WITHIN, async || {
             let state = self.client.admin().cluster().await.ok()?;
+            // A node that has not answered is never shown as catching up.
             let is_whole = (0..NODES).all(|place| self.cluster.node(place).is_ready())
+                && state.nodes.iter().all(|node| node.state == "up")
                 && state.nodes.iter().filter(|node| node.meta && !node.catching_up).count()
                     == NODES
                 && state.shards.iter().all(|shard| shard.replicas.len() == NODES)
@@ -141,11 +143,12 @@ impl Operator {
     }
 
     async fn suffer(&mut self, mishap: Mishap) {
-        let place = self.rng.random_range(0..NODES);
+        // Only the first node's command line names no other node.
+        let drawn = self.rng.random_range(0..NODES);
+        let place = if matches!(mishap, Mishap::LostFolder) { 0 } else { drawn };
         println!("{mishap:?} at {}", id(place));
         match mishap {
-            // Only the first node's command line names no other node.
-            Mishap::LostFolder => self.replace_folder(0, false).await,
+            Mishap::LostFolder => self.replace_folder(place, false).await,
             Mishap::OldCopy => self.replace_folder(place, true).await,
             Mishap::CancelledRemoval => self.cancel_removal(place).await,
             Mishap::Restore => self.restore(place).await,

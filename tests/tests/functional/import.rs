@@ -240,21 +240,21 @@ async fn a_second_header_a_lease_and_a_cut_off_export_are_refused() {
     drain(&client).await;
     let header = "line 3: it looks like a second header";
     for (text, said, stored) in [
-        ("key,value\na,Zoë\nvalue,key\n2,b\n", header, 1),
-        ("key,value\na,Zoë\n\u{feff}\"Value\",\"Key\",note\n2,b\n", header, 1),
-        (&format!("{ETCD_A}\n{ETCD_B}"), "line 2: the key has a lease in etcd", 1),
-        (&format!(r#"{{"kvs":[{ETCD_A}],"more":true}}"#), "line 1: etcd has more keys", 1),
-        (&lines[..2].concat(), "line 1: the export that begins here lacks its last line", 2),
-        (&lines[1..].concat(), "line 2: the export that ends here lacks its first line", 2),
-        (&[lines[0], &whole].concat(), "line 1: the export that begins here", 3),
-        (r#"{"key":"a","value":"","expires_at_ms":1800000000}"#, "line 1: expires_at_ms is", 0),
-        ("key,value,expires_at_ms\na,1,1.9E+12", "line 2: expires_at_ms is", 0),
+        ("key,value\na,Zoë\nvalue,key\n2,b\n", header, 0..1),
+        ("key,value\na,Zoë\n\u{feff}\"Value\",\"Key\",note\n2,b\n", header, 0..1),
+        (&format!("{ETCD_A}\n{ETCD_B}"), "line 2: the key has a lease in etcd", 0..1),
+        (&format!(r#"{{"kvs":[{ETCD_A}],"more":true}}"#), "line 1: etcd has more keys", 0..1),
+        (&lines[..2].concat(), "line 1: the export that begins here lacks its last line", 0..2),
+        (&lines[1..].concat(), "line 2: the export that ends here lacks its first line", 1..3),
+        (&[lines[0], &whole].concat(), "line 1: the export that begins here", 0..3),
+        (r#"{"key":"a","value":"","expires_at_ms":1800000000}"#, "line 1: expires_at_ms is", 0..0),
+        ("key,value,expires_at_ms\na,1,1.9E+12", "line 2: expires_at_ms is", 0..0),
     ] {
         for options in [&["--dry-run"][..], &[]] {
             let ran = import(&node, options, text);
             assert!(ran.code == 2 && ran.stderr.contains(said), "{text}: {ran:?}");
         }
-        assert_eq!(drain(&client).await, pairs(&["a", "b", "c"].map(|key| (key, "Zoë")))[..stored]);
+        assert_eq!(drain(&client).await, pairs(&["a", "b", "c"].map(|key| (key, "Zoë")))[stored]);
     }
     let file = node.folder().join("keys.jsonl");
     let as_files = || {

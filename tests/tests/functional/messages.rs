@@ -81,7 +81,7 @@ fn status_refuses_endpoints_in_different_clusters() {
     let mixed = status(other.endpoint());
     assert_eq!(mixed.code, 3);
     for (id, at) in
-        [&*one, &other].map(|node| (node.status()["cluster_id"].clone(), node.endpoint()))
+        [&*one, &other].map(|node| (node.status()["cluster_id"].clone(), node.address()))
     {
         assert!(mixed.stderr.contains(&format!("{} at {at}", id.as_str().unwrap())), "{mixed:?}");
     }

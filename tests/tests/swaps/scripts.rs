@@ -91,7 +91,8 @@ fn a_dry_run_changes_nothing_and_foretells_the_deployment() {
     let back = cli::run(&node.endpoint(), "plugin rollback shop --keyspace a".split(' '));
     let said = back.text() + &back.stderr;
     assert!(said.starts_with("roll back plugin shop on all shards of keyspace a: done"), "{said}");
-    assert_eq!((said.matches(" m2").count(), said.matches("warning").count()), (1, 1), "{said}");
+    assert!(back.text().contains("breaking changes:\n  from 0.2.0: the method m2"), "{said}");
+    assert_eq!((said.matches(" m2").count(), said.matches("warning").count()), (1, 0), "{said}");
 }
 
 #[test]
