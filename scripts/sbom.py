@@ -64,7 +64,7 @@ def lz4(crate):
 
 
 def mimalloc(crate):
-    source = crate / "c_src/mimalloc/v3"
+    source = crate / "mimalloc"
     number = int(*defined(source / "include/mimalloc.h", "MI_MALLOC_VERSION"))
     version = f"{number // 10000}.{number // 100 % 100}.{number % 100}"
     return Component("mimalloc (C)", version, "MIT", f"pkg:github/microsoft/mimalloc@v{version}", [source / "LICENSE"])
@@ -115,7 +115,7 @@ def texts_of(package, packages):
         folder = Path(crate["manifest_path"]).parent
         if files := sorted(file for file in folder.iterdir() if file.is_file() and LICENCE_FILE.match(file.name)):
             return files
-    # These texts come from earlier versions of their crates.
+    # These texts come from earlier versions of their crates, or from the code that a crate wraps.
     if (kept := ROOT / f"packaging/licences/{package['name']}.txt").exists():
         return [kept]
     # The Apache licence names no holder, so any copy of it serves.
