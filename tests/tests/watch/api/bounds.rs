@@ -141,7 +141,9 @@ async fn unread_watches_are_cut_for_their_memory_and_resume_without_a_gap() {
         match watch.events().await {
             Ok(events) => delivered.push(events),
             Err(status) => {
-                assert!(status.message().contains("(watch-bytes)"), "{status:?}");
+                // After a part of a message, a gRPC library reports that in place of the node's status.
+                let is_cut_short = status.code() == Code::Internal && status.details().is_empty();
+                assert!(is_cut_short || status.message().contains("(watch-bytes)"), "{status:?}");
                 cut.push(watch.token);
             }
         }
@@ -154,6 +156,22 @@ async fn unread_watches_are_cut_for_their_memory_and_resume_without_a_gap() {
         assert_eq!(version, events[0].version.to_string());
     }
     until_metric(&node, "raftkv_watch_bytes", |bytes| bytes == 0.0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_client_resumes_a_watch_that_was_cut_for_its_memory() {
+    const WATCHES: usize = 10;
+    let node = start("[server]\nsilence = '5s'\n");
+    let mut watches = Vec::new();
+    for _ in 0..WATCHES {
+        watches.push(node.client().await.watch_key("long").await.unwrap());
+    }
+    let value = vec![7; 8 << 20];
+    put(&node, "long", &value);
+    until_metric(&node, "raftkv_watchers", |open| open < WATCHES as f64).await;
+    for events in try_join_all(watches.iter_mut().map(raft_kv_client::Watch::next)).await.unwrap() {
+        assert!(events.len() == 1 && events[0].value == value);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

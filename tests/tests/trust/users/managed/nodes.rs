@@ -77,7 +77,7 @@ fn with_a_node_down_a_revoked_grant_names_it_and_requiring_users_takes_force() {
     let mut cluster = ClusterOptions::new().node(options()).start();
     cluster.wait_for_connections();
     let grant = |method, name| format!("{method} /admin/keyspace/default/grants/endpoint/{name}");
-    for name in ["pay", "mail"] {
+    for name in ["pay", "mail", "push"] {
         assert_eq!(ok(cluster.node(0), &grant("PUT", name), "").get("confirmation"), None);
     }
     assert_eq!(reached(&ok(cluster.node(0), &grant("DELETE", "pay"), "")), json!([ALL, []]));
@@ -94,11 +94,14 @@ fn with_a_node_down_a_revoked_grant_names_it_and_requiring_users_takes_force() {
     assert!(is_known(first, ""));
     assert_eq!(reached(&ok(first, "PUT /admin/auth", forced))[1], json!(["node3"]));
     assert!(!is_known(first, ""));
+    // An idempotency key is its user's own, so the revocation that is repeated below has one user.
+    let revoked = once(first, "as root", &grant("DELETE", "push"), "");
+    assert_eq!(reached(&revoked), json!([["node1", "node2"], ["node3"]]));
 
     cluster.restart(2);
     wait_until_confirmed(cluster.node(0));
     assert!(!is_known(cluster.node(2), ""));
-    let again = once(cluster.node(0), "revoke", &grant("DELETE", "mail"), "");
+    let again = once(cluster.node(0), "as root", &grant("DELETE", "push"), "");
     assert_eq!(reached(&again), json!([ALL, []]));
 }
 
