@@ -80,8 +80,10 @@ fn document() -> Value {
     describe_text_answers(&mut document["paths"]);
     for operation in members(&mut document["paths"]).flat_map(members) {
         let responses = &mut operation["responses"];
-        for (status, meaning) in [("200", "Done."), ("202", "Not done in time; it goes on.")] {
-            if responses.get(status).is_some_and(|response| response["description"] == "") {
+        for (status, meaning) in
+            [("200", "Done."), ("202", "Not done in time; it goes on."), ("404", "Not found.")]
+        {
+            if responses.get(status).is_some_and(|response| response["description"].is_null()) {
                 responses[status]["description"] = meaning.into();
             }
         }
@@ -133,6 +135,9 @@ mod tests {
             for (method, operation) in item.as_object().unwrap() {
                 described.insert(format!("{method} {path}"));
                 assert!(ids.insert(operation["operationId"].to_string()), "{method} {path}");
+                for (status, response) in operation["responses"].as_object().unwrap() {
+                    assert!(response["description"].is_string(), "{method} {path}: {status}");
+                }
             }
         }
         assert_eq!(served, described);
