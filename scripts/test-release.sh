@@ -34,6 +34,8 @@ clients() {
     ln -s -- "$programs"/raft-kv{,-client,-plugin} "$source/programs"
     # The recorded module spares the tests a build of their own.
     tar -xOf "${records[-1]}" ./example.wasm >"$source/programs/seats.wasm"
+    # Node.js 26 names a proxy when it inspects one.
+    sed -i '/inspect(handle)/s/"{}"/"Proxy({})"/' "$source/client/typescript/test/objects.test.js"
     for language in python typescript; do
         "$source/client/$language/check.sh" test "$CARGO_TARGET_DIR/tools/released-clients" "$source/programs" || code=1
     done

@@ -124,7 +124,7 @@ test("no name collides with the client's own, nor with await", async (t) => {
     deepEqual(await handle[name](args), [`/objects/-/${name}?`, args]);
   }
   deepEqual(await (await handle).call(), ["/objects/-/call?", {}]);
-  deepEqual([`${handle}`, JSON.stringify(handle), inspect(handle)], ["k", '"k"', "{}"]);
+  deepEqual([`${handle}`, JSON.stringify(handle), inspect(handle)], ["k", '"k"', "Proxy({})"]);
 });
 
 test("each request names the type", async (t) => {
