@@ -199,7 +199,9 @@ async fn two_apiservers_serve_while_the_leader_is_killed_and_their_shards_move()
     cluster.kill(0);
     servers.iter_mut().for_each(|server| server.create(2));
     for server in &mut servers {
-        assert!(server.events() == 1 || before_events.elapsed().as_secs() >= 20, "it ended early");
+        let (events, age) = (server.call(EVENTS, &[])["items"].take(), before_events.elapsed());
+        let is_kept = events.as_array().unwrap().len() == 1;
+        assert!(is_kept || age.as_secs() >= 20, "{} has {events} after {age:?}", server.tenant);
         server.check();
     }
     cluster.restart(0);
