@@ -27,8 +27,7 @@ PROFILE_FLAG := $(if $(filter release,$(EVERYDAY)),--release)
 OPTIONS := $(PROFILE_FLAG) $(WORKSPACE)
 OPTIMISED := $(if $(filter dev,$(CHOSEN)),,--release) $(WORKSPACE)
 SIMULATOR := $(PROFILE_FLAG) --workspace --bin raft-lite-sim $(CARGO_FLAGS)
-# The SDK's sources are older than these two lints, and an edit would give each shipped module a new hash and version.
-LINTS := -D warnings -A clippy::chunks_exact_to_as_chunks -A clippy::some_filter
+LINTS := -D warnings
 # With the profile test, clippy checks a program's tests.
 LINT_SIMULATOR := for profile in dev test; do \
 	$(CARGO) clippy --profile $$profile --workspace --bin raft-lite-sim $(CARGO_FLAGS) -- $(LINTS) || exit; done
@@ -179,7 +178,7 @@ lint: deps ## Check format, lints, documentation, and the crates depended on
 	$(LINT_SIMULATOR)
 	$(CARGO) clippy $(OPTIONS) --all-targets -- $(LINTS)
 	@# Not an attribute in the SDK: the committed plugin carries the hash of the SDK's sources.
-	$(CARGO) clippy $(PROFILE_FLAG) -p raft-kv-sdk --features objects,prost $(CARGO_FLAGS) -- -D missing_docs
+	$(CARGO) clippy $(PROFILE_FLAG) -p raft-kv-sdk --features decimal,jiff,objects,prost $(CARGO_FLAGS) -- -D missing_docs
 	RUSTDOCFLAGS='-D warnings' $(CARGO) doc $(OPTIONS) --no-deps
 	@PATH="$$PATH":'$(TOOLS)/bin' scripts/check-dependencies.sh
 

@@ -30,6 +30,7 @@ const VIEWS: &[&str] = &[
     "ClockStatus",
     "ClusterFault",
     "FailedReplica",
+    "FailedRuns",
     "KeyspaceBacklog",
     "LevelStatus",
     "NodeInfo",

@@ -26,10 +26,21 @@ rm -rf -- "$source"
 mkdir -p "$source"
 git archive "$commit" | tar -x -m -C "$source"
 
+# The changelog's step for workflows under the first rules, which the clients' plugin `board` has in 0.3.0. It takes its
+# settings from seats-ts. A run now goes on beside its caller, so the tests await its steps before they cancel it.
+upgrade_workflows() {
+    local python='    for name in names:\n        while len(runs.wait(key, name, wait=0.05).steps) < 3:\n            pass'
+    local typescript='  for (const name of names) while ((await runs.wait(key, name, { waitMs: 50 })).steps.length < 3);'
+    sed -i '/"raftkv":/s/true }/true, "workflows": 2 }/' "$source/plugins/seats-ts/package.json"
+    sed -i "s/.*wait(key, \"-\", .*/&\\n$python/" "$source/client/python/tests/test_applications.py"
+    sed -i "s/.*wait(key, \"-\", .*/&\\n$typescript/" "$source/client/typescript/test/applications.test.js"
+}
+
 clients() {
     local records=(tests/fixtures/level-?.tar.xz) language code=0
     PYTEST_ADDOPTS=$(sed -n "s/^${commit:0:8} /--deselect=/p" scripts/release-tests.txt)
     export PYTEST_ADDOPTS
+    [[ $commit != f71c7aaa* ]] || upgrade_workflows
     mkdir "$source/programs"
     ln -s -- "$programs"/raft-kv{,-client,-plugin} "$source/programs"
     # The recorded module spares the tests a build of their own.

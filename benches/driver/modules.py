@@ -20,8 +20,6 @@ class Plugin:
     # A file of this folder that replaces the template's counter.
     source: str = ""
     flags: tuple[str, ...] = ()
-    # Members that the template's package.json loses, such as "raftkv.workflows".
-    without: tuple[str, ...] = ()
 
 
 COUNTERS = {"Rust": Plugin("counter-rs", "rust"), "TypeScript": Plugin("counter-ts", "typescript")}
@@ -43,8 +41,6 @@ def build(bench: Bench, plugin: Plugin, programs: Path | None = None) -> Path:
         run([tool, "new", plugin.name, "--lang", plugin.language, "--dir", project, *plugin.flags])
         if source:
             (project / ("src/lib.rs" if plugin.language == "rust" else "src/index.ts")).write_bytes(source)
-        if plugin.without:
-            run(["npm", "pkg", "delete", *plugin.without], cwd=project)
         if plugin.language == "typescript":
             run(["npm", "install", "--no-audit", "--no-fund", "--prefer-offline"], cwd=project)
         run([tool, "build", project], env={"CARGO_TARGET_DIR": str(REPOSITORY / "target"), **os.environ})

@@ -144,7 +144,7 @@ pub use raft_kv_proto::v1::{
 };
 pub use raft_kv_proto::v1::{
     BacklogsResponse, CallLogLine, CallLogRequest, CallLogResponse, ClusterFault,
-    DescribeObjectsResponse, FailingTimer, FailingTimersRequest, FailingTimersResponse,
+    DescribeObjectsResponse, FailedRuns, FailingTimer, FailingTimersRequest, FailingTimersResponse,
     KeyspaceBacklog, ListObjectsResponse, ListRunsRequest, ListRunsResponse, OutboxMessage,
     OutboxRequest, OutboxResponse, PluginLogLine, ShowObjectRequest, SlotLock, SlotLocksResponse,
     WorkflowRun,

@@ -269,9 +269,15 @@ impl<'h> QueryContext<'h> {
 
     /// Random numbers from the [`seed`](Self::seed), the same on every replica. Each call gives
     /// a generator with other numbers.
+    ///
+    /// # Panics
+    /// In a query, which would get the same numbers each time.
     #[must_use]
+    #[track_caller]
     pub fn random(&self) -> Random {
-        Random::from_seed(self.seed()).stream(self.next_generator())
+        let seed = self.seed();
+        assert!(seed != crate::random::NO_SEED, "{}", crate::random::NO_ENTROPY);
+        Random::from_seed(seed).stream(self.next_generator())
     }
 
     pub(crate) fn next_generator(&self) -> u32 {

@@ -18,15 +18,24 @@ mod backend {
     /// The clean image resets it for each call. Lower streams are those of a context's generators.
     static STREAM: AtomicU64 = AtomicU64::new(1 << 32);
 
+    /// The bytes that `ahash` draws for the keys of its maps, which work as well with fixed ones.
+    const HASHER_KEYS_LEN: usize = 64;
+
     fn fill(bytes: &mut [u8]) -> Result<(), getrandom02::Error> {
         #[cfg(feature = "objects")]
         if crate::object::workflow::__private::fill_random(bytes) {
+            crate::object::__private::note_drawn(bytes);
             return Ok(());
         }
-        #[cfg(feature = "objects")]
-        crate::object::note_entropy();
         let seed = crate::imports::Backend::new().seed();
+        #[cfg(feature = "objects")]
+        let is_query = crate::object::note_entropy();
+        #[cfg(not(feature = "objects"))]
+        let is_query = seed == crate::random::NO_SEED;
+        assert!(!is_query || bytes.len() == HASHER_KEYS_LEN, "{}", crate::random::NO_ENTROPY);
         super::fill(seed, STREAM.fetch_add(1, Ordering::Relaxed), bytes);
+        #[cfg(feature = "objects")]
+        crate::object::__private::note_drawn(bytes);
         Ok(())
     }
 

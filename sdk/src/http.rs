@@ -7,10 +7,17 @@
 //! | its payload | lines `name: value\n`, then `\n`, then the body |
 //! | a response | the status as a little-endian `u16`, then the same as a payload |
 
+#[cfg(not(target_arch = "wasm32"))]
+#[doc(hidden)]
+pub mod calls;
 pub(crate) mod terms;
 
 #[doc(hidden)]
 pub use self::terms::Terms;
+
+/// The code of a request that its run has stopped before it had an effect.
+#[cfg(any(feature = "objects", not(target_arch = "wasm32")))]
+pub(crate) const RECALLED: u32 = crate::codes::OBJECT + 499;
 
 const HEADER_NAME_RULE: &str = "a header's name consists of letters, digits, `-` and `_`";
 const MAX_PATH_LEN: usize = 4000;

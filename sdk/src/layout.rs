@@ -164,6 +164,12 @@ impl Layout {
         Self { number, steps, takeovers: &[] }
     }
 
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn __number(&self) -> u32 {
+        self.number
+    }
+
     /// Names up to 16 other plugins whose data this one accepts, each with its conversion:
     /// `.takes_over(&[("kv", from_kv)])`. A shard with data of any other plugin refuses this one.
     #[must_use]

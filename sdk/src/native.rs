@@ -91,6 +91,11 @@ pub trait Host {
         panic!("this host does not deliver messages")
     }
 
+    /// The same for the ABI's `send_for`. A host that is never restored can ignore the cause.
+    fn send_message_for(&mut self, _cause: &[u8], message: &Message<'_>) -> u32 {
+        self.send_message(message)
+    }
+
     /// The record of the ABI's `origin`, if the running command is a message or a callback.
     fn message_origin(&self) -> Option<&[u8]> {
         None
@@ -232,10 +237,9 @@ impl<'h> Backend<'h> {
         self.0.borrow_mut().send_message(message)
     }
 
-    /// Only a node is restored, so the cause changes nothing here. A test host knows a workflow's messages by
-    /// their tokens.
-    pub(crate) fn send_for(&self, _cause: &[u8], _flags: u32, message: &Message<'_>) -> u32 {
-        self.send(message)
+    /// A test host knows a workflow's messages by their tokens.
+    pub(crate) fn send_for(&self, cause: &[u8], _flags: u32, message: &Message<'_>) -> u32 {
+        self.0.borrow_mut().send_message_for(cause, message)
     }
 
     pub(crate) fn origin(&self, record: &mut Vec<u8>) -> bool {

@@ -47,10 +47,14 @@ mod call;
 mod callback;
 mod cause;
 mod cx;
+#[cfg(feature = "decimal")]
+mod decimals;
 mod delete;
 mod describe;
 mod dynamic;
+mod enums;
 mod error;
+mod gist;
 mod index;
 mod initial;
 mod inspect;
@@ -66,6 +70,7 @@ mod reply;
 mod rows;
 pub mod shipped;
 mod table;
+mod time_keys;
 mod times;
 mod to;
 mod unconverted;
@@ -104,14 +109,16 @@ pub mod __private {
     pub use super::added::{AddedType, Emits};
     pub use super::arguments::has_long_number;
     pub use super::callback::{is_from_endpoint, outcome};
+    pub use super::cause::note_drawn;
     pub use super::cx::{HasTimerAttribute, Scheduled};
     pub use super::describe::Description;
     #[cfg(target_arch = "wasm32")]
     pub use super::dynamic::exports;
     pub use super::dynamic::{
-        CX, Dynamic, exists, insert, method, object_type, row, row_parts, row_type, scan, table,
-        take_member, warn, write_member,
+        CX, Dynamic, exists, insert, is_own_work, is_query, method, object_type, row, row_parts,
+        row_type, scan, table, take_member, warn, write_member,
     };
+    pub use super::enums::{name_members, numbered};
     pub use super::index::{
         IndexDefinition, IndexMember, IndexReader, json_members, member_value, typed_members,
     };
@@ -124,16 +131,15 @@ pub mod __private {
     pub use super::pending::{Declare, Part, convert_pending};
     pub use super::post::{Post, fail, post, post_http};
     pub use super::reply::{Callback, NoReply, Posted, Reply, Takes, typed_outcome};
-    pub use super::table::LostEdit;
     pub use super::times::read_time;
     pub use super::to::Own;
-    pub use super::unknown::Type;
+    pub use super::unknown::{NoTable, replaced};
     pub use super::workflow::__private as workflow;
     pub use crate::timers::Scope;
 
-    /// Facts about types, and warnings.
+    /// Facts about types.
     pub mod probe {
-        pub use crate::object::probe::{Otherwise, Probe, UnsortedNames, Warn, has};
+        pub use crate::object::probe::{Misordered, Otherwise, Probe, UnsortedNames};
     }
 
     /// The visitor of the running call.

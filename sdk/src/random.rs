@@ -1,5 +1,10 @@
 //! A generator of random numbers that is the same on every replica.
 
+/// The seed of every query.
+pub(crate) const NO_SEED: [u8; 32] = [0; 32];
+pub(crate) const NO_ENTROPY: &str = "a query has no random numbers: draw them in a command, which \
+                                     for an object is a method with `&mut self`";
+
 /// Random numbers from a seed: xoshiro256++ of Blackman and Vigna, <https://prng.di.unimi.it>.
 ///
 /// The same seed gives the same numbers on every replica and in every version of this crate, so a

@@ -7,9 +7,9 @@
 //! `raft-kv-plugin test --compare` runs the same tests, and then replays their calls on the built
 //! module in the real sandbox: both must give the same results.
 
-mod attempts;
 mod command;
 mod delivery;
+mod endpoints;
 mod events;
 #[cfg(feature = "objects")]
 mod objects;
@@ -32,6 +32,7 @@ use self::outbox::Outbox;
 pub use self::outbox::{DeadLetter, Sent};
 use self::record::{Ran, Record};
 pub use self::transaction::Aborted;
+pub use crate::http::calls::EndpointSettings;
 use crate::native::{Backend, DEFAULT_FUEL_LIMIT};
 use crate::{
     Context, Decode, Encode, Failure, Layout, Level, MAX_CALLER_LEN, MAX_CONFIG_LEN, Migrate,
@@ -106,7 +107,7 @@ impl<M: StateMachine> TestHost<M> {
             logs: Vec::new(),
             events: Vec::new(),
             outbox: Outbox::default(),
-            mocks: BTreeMap::new(),
+            mocks: delivery::Mocks::default(),
             origin: None,
             wake_times: BTreeMap::new(),
             retry_times: BTreeMap::new(),
@@ -300,7 +301,7 @@ impl<M: StateMachine> TestHost<M> {
             place,
             generation: self.generation,
             fuel_limit: self.fuel_limit,
-            seed: seed(place),
+            seed: if what == "query" { crate::random::NO_SEED } else { seed(place) },
             input,
             key: if has_client { &self.key } else { &[] },
             caller: self.caller.as_deref().filter(|_| has_client),

@@ -5,7 +5,7 @@ import random
 import time
 import uuid
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -27,7 +27,6 @@ SHORT, MEDIUM = 3, 100
 # The steps at each end of a run that the workflows time.
 TIMED = 200
 PATIENCE_SECONDS = 1800
-IN_COMMAND = replace(application.PLUGIN, name="in-command", without=("raftkv.workflows",))
 # Gives a run's result.
 Run = Callable[[Connection, str, object], Awaitable[Any]]
 
@@ -98,15 +97,12 @@ def compare(bench: Bench, systems: Mapping[str, System]) -> None:
 
 
 def measure(bench: Bench) -> None:
-    plugins = {"RaftKV": application.PLUGIN, "RaftKV, in the command": IN_COMMAND}
-    built = {name: modules.build(bench, plugin) for name, plugin in plugins.items()}  # npm needs the network.
+    module = modules.build(bench, application.PLUGIN)  # npm needs the network.
     if bench.options.restate:
         network.isolate()
     with raftkv.start(bench, raftkv.Setup(shards=1)) as cluster:
-        systems = {
-            name: System(cluster, partial(on_raftkv, modules.deploy(bench, cluster, module, SHARDS)))
-            for name, module in built.items()
-        }
+        objects = modules.deploy(bench, cluster, module, SHARDS)
+        systems = {"RaftKV": System(cluster, partial(on_raftkv, objects))}
         if peer := bench.optional("Restate", restate.start):
             with peer:
                 systems["Restate"] = System(peer, partial(on_restate, "calls"))

@@ -107,7 +107,9 @@ def test_runs_are_awaited_cancelled_shown_and_listed(boards):
     board, runs = boards.objects()[key], boards.workflows()
     for name in names:
         board.begin(name=name)
-    assert runs.wait(key, "-", wait=0.05).status == "running"
+    for name in names:
+        while len((run := runs.wait(key, name, wait=0.05)).steps) < 3:
+            assert (run.status, run.error) == ("running", None)
     with ThreadPoolExecutor() as pool:
         ends = pool.map(lambda name: runs.wait(key, name, type="Board", wait=PATIENCE), names)
         board.answer(name=names[0], verdict="yes")

@@ -102,7 +102,7 @@ impl Objects {
         cluster.write_within(key.as_bytes(), time, request, ask).await.map(drop)
     }
 
-    /// Lets a held run try again now. False if it has ended.
+    /// Lets a held run try again now, or resumes a failed one. False if it is done or cancelled.
     ///
     /// # Errors
     /// As [`run`](Self::run). That the run is held again is no error.

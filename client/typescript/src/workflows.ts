@@ -151,7 +151,7 @@ export class Workflows {
     await this.#channel.send({ ...request, method: "DELETE", query, isWrite: true, read: decoded(json) }, options);
   }
 
-  /** Lets a held run try again now. False if it has ended. */
+  /** Lets a held run try again now, or resumes a failed one. False if it is done or cancelled. */
   async retry(key: string, name: string, options: RunOptions = {}): Promise<boolean> {
     checkOptions(options, "type");
     const request = reading(key, name, options);

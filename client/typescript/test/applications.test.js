@@ -204,7 +204,13 @@ test("runs are awaited, cancelled, shown and listed", async () => {
   const [key, names] = ["runs/é", ["-", "..", "a/b ?&é", "z"]];
   const board = boards.at(key);
   for (const name of names) await board.begin({ name });
-  equal((await runs.wait(key, "-", { waitMs: 50 })).status, "running");
+  for (const name of names) {
+    let run;
+    do {
+      run = await runs.wait(key, name, { waitMs: 50 });
+      ok(run.status === "running" && !run.error);
+    } while (run.steps.length < 3);
+  }
   const ends = Promise.all(names.map((name) => runs.wait(key, name, { type: "Board" })));
   await board.answer({ name: names[0], verdict: "yes" });
   await board.answer({ name: names[1], verdict: "no" });

@@ -59,8 +59,8 @@ export function browseTests() {
     await cluster.json("POST /admin/plugin", await readFile(process.env.OLD_QUEUE));
     await post("admin/plugin/queue/activate", { version: "0.1.2", shards: "all" });
     await page.reload();
-    await sees(page, "plugin activate queue 0.1.5 --keyspace post");
-    await cluster.cli("plugin activate queue 0.1.5 --keyspace post");
+    await sees(page, "plugin activate queue 0.1.6 --keyspace post");
+    await cluster.cli("plugin activate queue 0.1.6 --keyspace post");
   });
 
   test("the held locks of all slots are listed", async (t) => {

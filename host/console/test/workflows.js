@@ -28,6 +28,7 @@ export function workflowTests() {
     for (const [name, calls] of Object.entries({ "..": 2, forced: 1 })) {
       await go(page, "Workflows");
       await open(name);
+      await sees(row(steps, "verdict"), "waiting");
       await button(page, "Cancel run…").click();
       await dialog.getByLabel("End it at once").setChecked(name === "forced");
       await button(dialog, "Stop the run").click();

@@ -3,6 +3,7 @@
 
 mod keyspace;
 mod mail;
+mod outbox;
 mod report;
 mod turns;
 mod version;
@@ -21,6 +22,7 @@ use serde_json::{Value, json};
 
 use self::keyspace::{Activation, Keyspace, MethodCall, WebhookCall};
 use self::mail::{Ending, Letter};
+use self::outbox::Errand;
 use self::report::Report;
 use self::turns::Turns;
 use self::version::Version;
@@ -41,6 +43,7 @@ enum Request {
     Create(usize, u64),
     Act(usize, Action),
     Transact(usize, Vec<MethodCall>),
+    Outbox(usize, Errand),
 }
 
 #[derive(Deserialize)]
@@ -50,7 +53,10 @@ enum Action {
     Webhook(WebhookCall),
     /// One of the SDK's queries without a routing key, such as `$show`.
     Inspect(String, Value),
+    /// Finishes a gradual step, and advances.
     RunFor(u64),
+    /// Lets time pass, and fires the timers.
+    Advance(u64),
     /// A message from the keyspace of this name, or from its own if that is empty.
     Handle(String, Box<Letter>),
     Callback(Box<Letter>, Ending),
@@ -105,6 +111,11 @@ impl Kit {
             }
             Request::Act(keyspace, action) => Ok(json!(self.act(keyspace, action, true)?)),
             Request::Transact(keyspace, calls) => Ok(json!(self.transact(keyspace, calls)?)),
+            Request::Outbox(keyspace, errand) => self
+                .keyspaces
+                .get_mut(keyspace)
+                .ok_or("there is no such keyspace")?
+                .run_errand(errand),
         }
     }
 
@@ -137,6 +148,9 @@ impl Kit {
                 failed => {
                     self.keyspaces[keyspace].storage = before;
                     self.keyspaces[keyspace].turns.asked.clear();
+                    for letter in reports.iter().flat_map(|report: &Report| &report.sent) {
+                        self.keyspaces[keyspace].outbox.end(letter.number, false);
+                    }
                     reports.iter_mut().for_each(Report::withdraw);
                     reports.push(failed?);
                     break;
@@ -153,6 +167,7 @@ impl Kit {
             Action::Webhook(call) => keyspace.webhook(call),
             Action::Inspect(query, request) => keyspace.inspect(&query, &request),
             Action::RunFor(time_ms) => keyspace.run_for(time_ms),
+            Action::Advance(time_ms) => keyspace.advance(time_ms),
             Action::Handle(source, letter) => keyspace.handle(&source, *letter),
             Action::Callback(letter, ending) => keyspace.call_back(*letter, ending),
             Action::Activate(version, activation) => {

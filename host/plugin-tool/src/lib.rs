@@ -25,6 +25,7 @@ pub mod page;
 pub mod pitfalls;
 pub mod playback;
 pub mod project;
+mod slips;
 #[cfg(test)]
 mod testing;
 pub mod toolchain;

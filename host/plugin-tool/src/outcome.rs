@@ -46,7 +46,11 @@ pub(super) struct Sent {
 
 impl Sent {
     fn of(Outgoing { kind, to, key, payload, from, token, .. }: Outgoing) -> Self {
-        let [key, payload, from, token] = [key, payload, from, token].map(Vec::from);
+        let [key, mut payload, from, token] = [key, payload, from, token].map(Vec::from);
+        // The SDK writes a message's cause as white space after its JSON.
+        if kind == 0 && payload.trim_ascii_end().ends_with(b"}") {
+            payload.truncate(payload.trim_ascii_end().len());
+        }
         Sent { kind: kind as u8, to: to.into(), key, payload, from, token }
     }
 }

@@ -1,5 +1,6 @@
 //! Builds a Rust or TypeScript project into a module, with whichever toolchain is installed.
 
+mod checked_copy;
 pub mod native;
 
 use std::{
@@ -10,11 +11,12 @@ use std::{
 };
 
 use raft_kv_engine::compile_in_tool_with;
-use raft_kv_sandbox::{ModuleError, PluginEngine, PluginModule};
+use raft_kv_sandbox::{ModuleError, PluginEngine, PluginModule, custom_section};
 use raft_kv_text::to_stderr;
 use sha2::{Digest, Sha256};
 
-use super::{compare::RECORD_FOLDER, typescript};
+use self::checked_copy::CheckedCopy;
+use super::{compare::RECORD_FOLDER, slips, typescript};
 
 const TARGET: &str = "wasm32-unknown-unknown";
 const DEBIAN_RUSTC: &str = "/usr/bin/rustc";
@@ -96,6 +98,9 @@ pub enum BuildError {
     /// The compiler found errors, and has printed them.
     #[error("the plugin does not compile")]
     Failed,
+    /// It compiles, and would not do on a node what it says. Each line has a place and a remedy.
+    #[error("the plugin would give wrong results on a node:\n{}", .0.join("\n"))]
+    Slips(Vec<String>),
     /// Its own tests fail.
     #[error("the plugin's tests fail")]
     TestsFail,
@@ -318,13 +323,15 @@ fn compile_rust(
     source_hash: &str,
 ) -> Result<(String, Vec<u8>), BuildError> {
     let manifest = folder.join("Cargo.toml");
-    let Crate { package, library, is_cdylib } = read_crate(&manifest)?;
+    let Crate { package, library, is_cdylib, root } = read_crate(&manifest)?;
     let toolchain = Toolchain::find().ok_or(BuildError::NoToolchain)?;
     let built = work_folder(folder).join(TARGET).join("release");
     let output = built.join(format!("deps/{library}.wasm"));
-    claim(&output, &format!("{} {profile:?} {source_hash}", folder.display()))
-        .map_err(|source| BuildError::Write { path: output.display().to_string(), source })?;
     let mut command = toolchain.build(folder, profile, source_hash, is_cdylib);
+    let sources = slips::read(&root);
+    let copy = CheckedCopy::attach(&mut command, folder, &sources, "build")?;
+    claim(&output, &format!("{} {profile:?} {source_hash} {}", folder.display(), copy.is_some()))
+        .map_err(|source| BuildError::Write { path: output.display().to_string(), source })?;
     let program = toolchain.cargo.display().to_string();
     let status = command.status().map_err(|source| BuildError::Run { program, source })?;
     if !status.success() {
@@ -332,7 +339,10 @@ fn compile_rust(
     }
     let bytes = fs::read(built.join(format!("{library}.wasm")))
         .map_err(|_| BuildError::NoModule(manifest.display().to_string()))?;
-    Ok((package, bytes))
+    let section = String::from_utf8_lossy(custom_section(&bytes, "raftkv").unwrap_or_default());
+    let slips =
+        slips::find(folder, &sources, section.lines().any(|line| line == "instances=reuse"));
+    if slips.is_empty() { Ok((package, bytes)) } else { Err(BuildError::Slips(slips)) }
 }
 
 /// Removes the output of another build. Cargo has a fingerprint for each version of a crate, but only one module
@@ -401,17 +411,18 @@ pub fn sources_changed_at(folder: &Path) -> Result<Vec<(PathBuf, SystemTime)>, B
 /// # Errors
 /// If the folder holds no project, there is no cargo, or a test fails. Cargo prints the failure.
 pub fn test(folder: &Path, records: &Path) -> Result<(), BuildError> {
-    if !is_rust(&project_in(folder)?) {
+    let project = project_in(folder)?;
+    if !is_rust(&project) {
         return Err(BuildError::NotRust(folder.display().to_string()));
     }
-    let status = Command::new("cargo")
-        .current_dir(folder)
-        .arg("test")
-        .env(RECORD_FOLDER, records)
-        // A workflow's steps record it.
-        .env("RAFTKV_SOURCE_HASH", source_hash(folder)?)
-        .status()
-        .map_err(|source| BuildError::Run { program: "cargo".to_owned(), source })?;
+    let mut cargo = Command::new("cargo");
+    cargo.current_dir(folder).arg("test").env(RECORD_FOLDER, records);
+    // A workflow's steps record a hash of the sources and of their code, which must be the module's.
+    cargo.env("RAFTKV_SOURCE_HASH", source_hash(folder)?);
+    let sources = slips::read(&read_crate(&project.join("Cargo.toml"))?.root);
+    let _copy = CheckedCopy::attach(&mut cargo, &project, &sources, "test")?;
+    let status =
+        cargo.status().map_err(|source| BuildError::Run { program: "cargo".to_owned(), source })?;
     if status.success() { Ok(()) } else { Err(BuildError::TestsFail) }
 }
 
@@ -432,6 +443,8 @@ struct Crate {
     package: String,
     library: String,
     is_cdylib: bool,
+    /// The file of its root module.
+    root: PathBuf,
 }
 
 fn read_crate(manifest: &Path) -> Result<Crate, BuildError> {
@@ -446,7 +459,8 @@ fn read_crate(manifest: &Path) -> Result<Crate, BuildError> {
     let library = name_in("lib").unwrap_or_else(|| package.replace('-', "_"));
     let types = table.get("lib").and_then(|lib| lib.get("crate-type")?.as_array());
     let is_cdylib = types.is_some_and(|types| types.contains(&"cdylib".into()));
-    Ok(Crate { package, library, is_cdylib })
+    let root = table.get("lib").and_then(|lib| lib.get("path")?.as_str()).unwrap_or("src/lib.rs");
+    Ok(Crate { package, library, is_cdylib, root: manifest.with_file_name(root) })
 }
 
 /// SHA-256 of the project's manifest and sources, in hex: of the lines "hash  path", sorted.

@@ -34,8 +34,6 @@ const NOTICE: &[u8] = include_bytes!("../../../sdk/typescript/engine/NOTICE");
 const FILES: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/typescript_files.rs"));
 /// Their folder in a project. They must match the engine, so each build writes them.
 const SDK_FOLDER: &str = "target/sdk";
-/// Ends the library's index in a project with `"workflows": 2`. Other projects keep the released type `Workflow`.
-const ADDITIONS: &str = "\nimport type {} from \"./workflows/additions.js\";\n";
 /// The file whose default export is the object's class.
 pub(crate) const ENTRY: &str = "src/index.ts";
 /// The builder's exit code after a mistake of the author.
@@ -48,11 +46,8 @@ const LOADING: Limits =
 
 /// Writes the library into a project, where it differs.
 pub(crate) fn write_sdk(project: &Path) -> io::Result<()> {
-    let rules = package(project).ok().and_then(|package| package["raftkv"]["workflows"].as_f64());
     FILES.iter().try_for_each(|&(name, text)| {
         let path = project.join(SDK_FOLDER).join(name);
-        let added = if name == "src/index.ts" && rules == Some(2.0) { ADDITIONS } else { "" };
-        let text = [text, added].concat();
         if fs::read(&path).is_ok_and(|found| found == text.as_bytes()) {
             return Ok(());
         }

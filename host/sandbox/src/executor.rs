@@ -18,6 +18,7 @@ use super::limits::Limits;
 use super::memory::MemoryStorage;
 use super::module::{ModuleHash, PluginModule};
 use super::origin::reset_effort;
+use super::run_ends::RunEnd;
 use super::state::{Call, Entry, Job};
 use super::storage::PluginStorage;
 
@@ -47,6 +48,8 @@ pub struct BatchOutcome {
     pub wake_fuel: u64,
     /// Linear memory of the instance that is kept, in bytes; 0 if none is.
     pub memory_bytes: usize,
+    /// Set if the only call was a callback that has ended a workflow run.
+    pub run_end: Option<RunEnd>,
 }
 
 /// The result of one query.
@@ -240,6 +243,7 @@ impl Executor {
             storage: job.storage,
             fuel: job.fuel,
             wake_fuel: job.wake_fuel,
+            run_end: job.run_end,
             memory_bytes,
         }
     }
@@ -325,6 +329,7 @@ impl Executor {
             storage,
             fuel,
             wake_fuel: 0,
+            run_end: None,
             memory_bytes: 0,
         })
     }

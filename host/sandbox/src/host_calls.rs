@@ -21,6 +21,7 @@ use super::engine::SlotRule;
 use super::error::{FailureKind, HostError, Stop};
 use super::fuel::{self, charge};
 use super::limits::{MAX_LOG_LINE_BYTES, MAX_MESSAGE_BYTES, MAX_RESPONSE_BYTES};
+use super::run_ends::RunEnd;
 use super::state::{Call, GuestState, Phase};
 use super::storage::ScanRange;
 use super::subject::LogSubject;
@@ -316,6 +317,11 @@ fn put(
     state.write(bytes)?;
     if state.log.has_objects {
         state.job.inline_run.note_put(state.job.results.len(), &memory[key.clone()]);
+        if state.job.origin.is_some()
+            && let Some(end) = RunEnd::of(&memory[key.clone()], &memory[value.clone()])
+        {
+            state.job.run_end = Some(end);
+        }
     }
     state.job.storage.put(&memory[key], &memory[value]).map_err(Stop::storage)?;
     guest.set_fuel(left)

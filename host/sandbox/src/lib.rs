@@ -97,6 +97,7 @@ mod read_cost;
 mod recent;
 mod reset;
 mod residents;
+mod run_ends;
 mod sections;
 mod seed;
 mod split;
@@ -130,7 +131,7 @@ pub use limits::{
 };
 pub use log::without_log;
 pub use manifest::{Manifest, is_plugin_name};
-pub use memory::{MemoryStorage, Sealed, Writes};
+pub use memory::{MemoryStorage, Sealed, SendGate, Writes};
 pub use module::{ModuleHash, PluginModule, instrumentation_fault, reuses_instances};
 pub use outgoing::Outgoing;
 pub use preload::Preloaded;
@@ -138,6 +139,7 @@ pub use prepared::Prepared;
 pub use recent::{LogLine, RecentLines};
 #[doc(hidden)]
 pub use residents::{Residents, WORKFLOW_CACHE_BYTES};
+pub use run_ends::RunEnd;
 pub use sections::{
     custom_section, has_named_timers, manifest_of, takes_caller, uses_messages,
     with_custom_section, with_version,

@@ -189,6 +189,13 @@ impl PluginLog {
         }
     }
 
+    /// Most runs fail as their authors intend, so this is no warning.
+    #[cold]
+    pub(super) fn failed_run(&self, error: &str, call: Option<(&Job, &Call)>) {
+        let line = format!("the run failed: {error}");
+        self.record(2, call, &line[..line.floor_char_boundary(MAX_LOG_LINE_BYTES)], true);
+    }
+
     /// Warns of a panic, a trap or an exceeded limit, as one of the plugin's lines.
     #[cold]
     pub(super) fn fault(&self, failure: &PluginFailure, call: Option<(&Job, &Call)>) {

@@ -1,6 +1,6 @@
 //! A storage in memory: for trying plugins without a node.
 
-use std::{any::Any, collections::BTreeMap, ops::Bound};
+use std::{any::Any, collections::BTreeMap, fmt, ops::Bound, sync::Arc};
 
 use super::{
     error::StorageError,
@@ -22,6 +22,31 @@ pub struct Sealed {
     pub wake_ms: Option<u64>,
 }
 
+/// Gives the result of the import `send` for a message, which is 0 to take it.
+#[derive(Clone)]
+pub struct SendGate(Arc<dyn Fn(&Outgoing) -> u32 + Send + Sync>);
+
+impl SendGate {
+    /// A gate that asks this function.
+    pub fn new(admit: impl Fn(&Outgoing) -> u32 + Send + Sync + 'static) -> Self {
+        SendGate(Arc::new(admit))
+    }
+}
+
+impl fmt::Debug for SendGate {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("SendGate")
+    }
+}
+
+impl PartialEq for SendGate {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for SendGate {}
+
 /// State, the running command's layer over it, and what each command wrote.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemoryStorage {
@@ -41,6 +66,8 @@ pub struct MemoryStorage {
     /// The messages of the running command, and those of the sealed ones with their places in `sealed`.
     sending: Vec<Outgoing>,
     sent: Vec<(usize, Outgoing)>,
+    /// Without one, every message is taken.
+    pub gate: Option<SendGate>,
 }
 
 impl MemoryStorage {
@@ -184,8 +211,9 @@ impl PluginStorage for MemoryStorage {
     }
 
     fn send(&mut self, message: Outgoing) -> Result<u32, StorageError> {
-        self.sending.push(message);
-        Ok(0)
+        let status = self.gate.as_ref().map_or(0, |gate| (gate.0)(&message));
+        self.sending.extend((status == 0).then_some(message));
+        Ok(status)
     }
 
     fn scan_open(&mut self, scan: ScanId, range: ScanRange<'_>) -> Result<usize, StorageError> {

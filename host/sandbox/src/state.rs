@@ -25,6 +25,7 @@ use super::limits::{
 };
 use super::log::PluginLog;
 use super::read_cost::ReadCost;
+use super::run_ends::RunEnd;
 use super::seed::Seed;
 use super::storage::{Detached, PluginStorage, ScanId};
 use super::subject::{InlineRun, LogSubject};
@@ -136,6 +137,8 @@ pub(super) struct Job {
     pub(super) stored_call: Option<Box<(usize, LogSubject)>>,
     /// For the log: the workflow that runs within a method's command.
     pub(super) inline_run: InlineRun,
+    /// If its only call is a callback that ends a workflow run.
+    pub(super) run_end: Option<RunEnd>,
     /// The trace contexts of the calls that have one, by rising position.
     pub(super) traces: Vec<(usize, Bytes)>,
 }
@@ -175,6 +178,7 @@ impl Job {
             token: Bytes::new(),
             stored_call: None,
             inline_run: InlineRun::default(),
+            run_end: None,
             traces: Vec::new(),
         }
     }
@@ -477,6 +481,9 @@ impl GuestState {
                 self.job.storage.wake_at(time_ms)?;
             }
             self.job.storage.seal();
+            if let Some(RunEnd::Failed(error)) = &self.job.run_end {
+                self.log.failed_run(error, self.call().map(|call| (&self.job, call)));
+            }
         } else {
             self.discard();
         }
@@ -490,6 +497,7 @@ impl GuestState {
 
     fn discard(&mut self) {
         self.job.storage.discard();
+        self.job.run_end = None;
         self.job.events.remove_last(self.emitted_bytes);
     }
 

@@ -4,6 +4,7 @@
 //! that a message depends on: any order may be lost or repeated, and two couriers may work at once.
 
 mod calls;
+mod first_attempt;
 mod flight;
 mod plan;
 mod proposing;

@@ -1,12 +1,11 @@
 //! The HTTP services that plugins can call, by the names that this node's operator gave them.
 //!
-//! A [`Turn`] makes one attempt. Grants, back-off and the outcome's delivery are the courier's.
+//! A [`Turn`] makes one attempt. Its rules are the SDK's `http::calls`. Grants, back-off and the outcome's delivery are
+//! the courier's.
 //!
 //! *Architecture invariant:* no error, metric or log line of the node has an endpoint's headers.
 
-mod advice;
 mod answer;
-mod attempts;
 mod counters;
 mod endpoint;
 mod pace;
@@ -17,22 +16,29 @@ mod trace;
 use std::{
     collections::BTreeMap,
     sync::Arc,
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
-use raft_kv_sdk::http::Request;
+use raft_kv_sdk::http::{
+    Request,
+    calls::{Again, Attempts, End},
+};
 use raft_kv_topology::mail::{Letter, Outcome};
 use tokio::time::sleep_until;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Entries, KeyspaceId};
-use answer::invalid_request;
-pub(super) use attempts::{Again, Attempts};
 pub use endpoint::Endpoint;
 use pace::Pace;
 use places::{LineId, Place, Places, Reserve, Ticket};
 pub(super) use room::{Room, Seat};
+
+/// The parts of a call that need the node's libraries, and that the TypeScript test kit runs too.
+pub mod calls {
+    pub use super::answer::{gunzip, outcome_of};
+    pub use super::endpoint::idempotency_key;
+}
 
 /// The most calls that a node makes at once.
 const MAX_CALLS: usize = 256;
@@ -167,7 +173,7 @@ impl Endpoints {
             _ => line,
         };
         let is_new = line < LineId::Retry(RETRY_LINES);
-        let new_until = is_new.then(|| Instant::now() + 2 * endpoint.timeout);
+        let new_until = is_new.then(|| Instant::now() + 2 * endpoint.settings.timeout);
         let ticket = Ticket { keyspace, line, sender, new_until };
         drop(endpoint);
         // In this order, the calls that wait for a slow endpoint hold up no other endpoint.
@@ -218,13 +224,12 @@ impl Turn {
         attempts: &mut Attempts,
         clock: impl Fn() -> u64,
     ) -> Result<Outcome, Again> {
-        let result = self.attempt(letter, attempts, &clock).await.or_else(|(what, wait)| {
-            self.at_endpoint.failing_until = Some(Instant::now() + 2 * self.endpoint.timeout);
-            let error =
-                format!("the endpoint {} {what}{}", self.endpoint.name, advice::words(wait));
-            let again = Again { error, wait };
-            attempts.end_after(&again, clock()).ok_or(again)
+        let result = self.attempt(letter, attempts, &clock).await.or_else(|again| {
+            let Endpoint { name, settings, .. } = &*self.endpoint;
+            self.at_endpoint.failing_until = Some(Instant::now() + 2 * settings.timeout);
+            attempts.after_failure(name, again, clock())
         });
+        let result = result.map(answer::outcome_of);
         counters::count(&self.endpoint.name, result.as_ref().ok());
         result
     }
@@ -234,32 +239,33 @@ impl Turn {
         letter: &Letter,
         attempts: &mut Attempts,
         clock: impl Fn() -> u64,
-    ) -> Result<Outcome, (String, Duration)> {
+    ) -> Result<End, Again> {
         let endpoint = &*self.endpoint;
         let request = Request::decode(&letter.key, &letter.payload);
         let (mut request, decodes) = match request.and_then(|it| endpoint.request(it, letter)) {
             Ok(request) => request,
-            Err(reason) => return Ok(invalid_request(&reason)),
+            Err(reason) => return Ok(End::invalid(&reason)),
         };
         if let Some((_at_gate, load, due)) = self.start.take() {
             load.pace.begin(due);
         }
         attempts.begin(clock());
-        let timeout = request.timeout().copied().unwrap_or(endpoint.timeout);
-        let client = endpoint.client().map_err(|error| (error, Duration::ZERO))?;
+        let timeout = request.timeout().copied().unwrap_or(endpoint.settings.timeout);
+        let client =
+            endpoint.client().map_err(|error| attempts.note_silence(error, false, clock()))?;
         let span = trace::begin(&letter.trace, &endpoint.name, request.headers_mut());
         let answer =
             async { answer::read(client.execute(request).await?, endpoint, decodes).await };
         let answer = answer.await;
-        trace::end(span, answer.as_ref().ok().map(|answer| answer.response.status));
+        trace::end(span, answer.as_ref().ok().map(|answer| answer.status()));
         match answer {
-            Ok(answer) => {
-                let wait = advice::wait_of(&answer.response, SystemTime::now());
-                attempts.judge(answer, endpoint, clock()).map_err(|what| (what, wait))
+            Ok(answer) => attempts.judge(&answer, &endpoint.settings, clock()),
+            Err(error) if error.is_timeout() => {
+                Err(attempts.note_timeout(timeout, !error.is_connect(), clock()))
             }
             Err(error) => {
-                attempts.note_silence(!error.is_connect(), clock());
-                Err((endpoint::explain(error, timeout), Duration::ZERO))
+                let may_have_arrived = !error.is_connect();
+                Err(attempts.note_silence(endpoint::explain(error), may_have_arrived, clock()))
             }
         }
     }

@@ -86,7 +86,7 @@ pub use caller::{
     current_keyspace, request_id_of, with_caller, with_deadline, with_keyspace, with_request_id,
 };
 pub use courier::{Backlog, Couriers, Trouble};
-pub use endpoints::{Endpoint, Endpoints};
+pub use endpoints::{Endpoint, Endpoints, calls};
 pub use enforcement::{NodeAccess, UserDoubt};
 pub use error::{FailureKind, ServiceError};
 pub use inventory::{Entries, Entry, Inventory};

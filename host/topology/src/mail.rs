@@ -8,6 +8,7 @@
 
 mod channel;
 mod deliver;
+mod first_attempt;
 mod keys;
 mod orders;
 mod origin;
@@ -21,7 +22,11 @@ use bytes::Bytes;
 use prost::Message;
 
 pub use channel::{Channel, Window};
-pub use keys::{DEAD_LETTERS, HEAD_KEY, OUTBOX, dead_key, is_mark, letter_key, split_letter_key};
+pub use first_attempt::{FirstAttempt, NoteAttempt};
+pub use keys::{
+    DEAD_LETTERS, HEAD_KEY, OUTBOX, dead_key, first_attempt_key, is_mark, letter_key,
+    split_letter_key,
+};
 pub use orders::{
     Deliver, Final, Hold, MAIL_PROTOCOL, Mend, MendAction, Order, Receipt, Settle, Settlement,
     Terms,

@@ -7,6 +7,7 @@ use crate::{
     Argument, Finding,
     FindingKind::{self, Layout, Message, Other, RemovedType, Run, Timer, Warning},
     Interface, Kind, Method, Workflow,
+    enums::{self, Change},
     pending::Part,
     reading::{Flow, MAX_STEPS, difference},
     steps::Crossing,
@@ -39,15 +40,28 @@ impl Interface {
         }
         let has_callbacks = next.types().flat_map(|one| &one.methods).any(|method| method.callback)
             || next.has_workflows();
+        let mut has_moved_names = false;
         for old in self.types() {
             let Some(new) = next.stored_as(old.added_name()) else { continue };
-            let mut report = Report { old, new, has_callbacks, lines: Vec::new(), steps };
+            let mut report = Report {
+                old,
+                new,
+                has_callbacks,
+                lines: Vec::new(),
+                doubts: Vec::new(),
+                has_moved_names,
+                steps,
+            };
             old.methods.iter().for_each(|method| report.method(method));
             old.workflows.iter().for_each(|workflow| report.workflow(workflow));
             report.events();
+            report.signals();
             report.stored();
-            lines.extend(report.lines);
-            steps = report.steps;
+            lines.extend(report.lines.into_iter().chain(report.doubts));
+            (has_moved_names, steps) = (report.has_moved_names, report.steps);
+        }
+        if self.layout == next.layout && !has_moved_names {
+            lines.extend(self.renumbered_in(next).map(other));
         }
         let is_crossed =
             |layout: &&u32| (self.layout.saturating_add(1)..=next.layout).contains(layout);
@@ -131,6 +145,9 @@ struct Report<'a> {
     /// In any type of the new version. Workflows count, since they read answers too.
     has_callbacks: bool,
     lines: Vec<Finding>,
+    /// The enums that cannot be compared. No step is their remedy.
+    doubts: Vec<Finding>,
+    has_moved_names: bool,
     steps: usize,
 }
 
@@ -228,6 +245,18 @@ impl<'a> Report<'a> {
         }
     }
 
+    /// A value of another type rejects its step, so only a change of meaning counts.
+    fn signals(&mut self) {
+        let (old, new) = (self.old, self.new);
+        for (name, before) in &old.signals {
+            if let Some(after) = new.signals.get(name)
+                && !old.converts(new, (Part::Signal, name, ""))
+            {
+                self.compare_names(&format!("the signal {name:?}"), before, after);
+            }
+        }
+    }
+
     /// A step can change values, but not a table's name or keys.
     fn stored(&mut self) {
         let (old, new) = (self.old, self.new);
@@ -261,7 +290,11 @@ impl<'a> Report<'a> {
         }
         for (name, before) in &old.tables {
             match new.tables.get(name) {
-                Some(after) if after.key == before.key => {}
+                Some(after) if after.key == before.key => {
+                    let [before, after] =
+                        [before, after].map(|one| one.named_key.as_ref().unwrap_or(&one.key));
+                    self.compare_names(&format!("a key of the table {name}"), before, after);
+                }
                 Some(_) => {
                     self.note(Other, &format!("the keys of the table {name} have another type"))
                 }
@@ -271,9 +304,30 @@ impl<'a> Report<'a> {
     }
 
     fn compare(&mut self, what: &str, old: &'a Value, new: &'a Value, flow: Flow) {
-        if let Some(place) = difference((self.old, old), (self.new, new), flow, &mut self.steps) {
+        if !self.compare_names(what, old, new)
+            && let Some(place) = difference((self.old, old), (self.new, new), flow, &mut self.steps)
+        {
             self.note(Other, &format!("{what} has changed{place}"));
         }
+    }
+
+    /// Says whether an enum has changed its meaning.
+    fn compare_names(&mut self, what: &str, old: &Value, new: &Value) -> bool {
+        match enums::change((self.old, old), (self.new, new), &mut self.steps) {
+            Some(Change::Certain(change)) => {
+                self.note(Other, &format!("{what}{change}"));
+                self.has_moved_names = true;
+                return true;
+            }
+            Some(Change::Possible(change)) => {
+                let doubt = other(format!("{}{what}{change}", self.old.label()));
+                if !self.doubts.contains(&doubt) {
+                    self.doubts.push(doubt);
+                }
+            }
+            None => {}
+        }
+        false
     }
 
     fn note(&mut self, kind: FindingKind, line: &str) {

@@ -24,6 +24,9 @@ pub(crate) struct Declared {
     /// Empty for another part.
     argument: String,
     layout: u32,
+    /// Whether a result is converted in the runs that await it, and on its way there. SDK 0.3.0 does neither.
+    #[serde(default, rename = "inParents")]
+    in_parents: bool,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,6 +81,13 @@ impl Interface {
         self.pending.iter().filter(converts).map(|one| one.layout)
     }
 
+    /// Whether a message has a child's result that only a step which this version lacks can hold.
+    pub fn refuses_result(&self, payload: &[u8]) -> bool {
+        let Some(rest) = payload.strip_prefix(b"$layout ") else { return false };
+        let mut results = self.types().flat_map(|of| &of.pending).filter(|one| one.in_parents);
+        !results.any(|one| rest.starts_with(format!("{} ", one.layout).as_bytes()))
+    }
+
     pub(crate) fn own_method(&self, name: &str) -> Option<&Method> {
         self.methods.iter().find(|method| method.name == name)
     }
@@ -113,12 +123,25 @@ impl Interface {
             let method = higher.own_method(name).filter(|_| *part != Part::Signal);
             let [before, after] =
                 [self, next].map(|of| of.pending.iter().filter(|other| *other == one).count());
+            let is_in_both = [self, next]
+                .iter()
+                .all(|of| of.layouts_naming((*part, name, argument)).any(|own| own == *layout));
+            let is_of_workflow = |of: &Interface| of.workflows.iter().any(|one| one.name == *name);
+            let skips_parents = *part == Part::Result && !one.in_parents && is_of_workflow(higher);
             let problem = if after > 1 {
                 " twice"
+            } else if skips_parents && *layout > lower.layout {
+                ", but not in the runs that await it as a child: build that version again with the present SDK"
             } else if *layout <= lower.layout {
-                let takes_messages =
-                    |of: &Interface| of.own_method(name).is_some_and(|one| one.message);
+                // A child's arguments and its result are messages too.
+                let takes_messages = |of: &Interface| {
+                    of.own_method(name).is_some_and(|one| one.message) || is_of_workflow(of)
+                };
                 match () {
+                    () if is_in_both && before != after && skips_parents => {
+                        ", which SDK 0.3.0 sends to a parent unconverted: allow the break when no run awaits it as a child"
+                    }
+                    () if is_in_both => return None,
                     () if before == after || !(self.has(one) && next.has(one)) => return None,
                     () if takes_messages(self) && takes_messages(next) => {
                         " in only one of the versions, so each would misread the other's messages: keep the step as it ran"
@@ -178,7 +201,7 @@ impl<'a> Numbers<'a> {
                     let [before, after] = [old, new].map(|of| {
                         of.fields.get(*name).or(of.tables.get(*name).map(|table| &table.value))
                     });
-                    before == after && after.is_some_and(|one| is_number(one["type"].as_str()))
+                    before == after && after.is_some_and(|one| is_number(one["type"].as_str(), one))
                 };
                 let names = new.converted_names(layout);
                 if new.pending.iter().any(converts)
@@ -320,8 +343,8 @@ fn finding(of: &Interface, place: &str) -> Finding {
     Finding::new(FindingKind::Numbers, text)
 }
 
-fn is_number(kind: Option<&str>) -> bool {
-    matches!(kind, Some("integer" | "number"))
+fn is_number(kind: Option<&str>, schema: &Value) -> bool {
+    matches!(kind, Some("integer" | "number")) || schema["format"] == "decimal"
 }
 
 impl Method {
@@ -339,7 +362,7 @@ impl Interface {
             let Some(schema) = waiting.pop() else { return false };
             for case in self.cases(schema) {
                 *visits += 1;
-                if case.kind.is_none() || is_number(case.kind) {
+                if case.kind.is_none() || is_number(case.kind, case.schema) {
                     return true;
                 }
                 for part in case.parts().filter(|part| seen.insert(std::ptr::from_ref(*part))) {

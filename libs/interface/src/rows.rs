@@ -92,8 +92,8 @@ impl Interface {
             .layouts_converting(name)
             .filter(|step| written_for < u64::from(*step))
             .min()?;
-        // As text, which keeps long integers.
-        let call = str::from_utf8(&payload[qualified.len() - name.len()..]).ok()?;
+        // As text, which keeps long integers. White space at its end is the message's cause.
+        let call = str::from_utf8(&payload[qualified.len() - name.len()..]).ok()?.trim_ascii_end();
         let bare = call.strip_suffix(&format!(",\"{LAYOUT}\":{written_for}}}"));
         Some((first - 1, added, bare.map_or_else(|| call.to_owned(), |bare| format!("{bare}}}"))))
     }
@@ -374,6 +374,7 @@ impl<'a> Fit<'a> {
             (Some("string"), Value::String(text)) => match schema["format"].as_str() {
                 Some("uuid") => begins_like(text, "00000000-0000-0000-0000-000000000000"),
                 Some("date-time") => begins_like(text, "0000-00-00T00:00:00"),
+                Some("decimal") => text.parse().is_ok_and(f64::is_finite),
                 _ => true,
             },
             (None, _)

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::Interface;
+use crate::{Interface, enums::NAMES};
 
 /// The most schemas that one reduction visits.
 const MAX_VISITS: usize = 4096;
@@ -17,6 +17,8 @@ pub(crate) struct Case<'a> {
     pub(crate) schema: &'a Value,
     /// The schemas around it that have members too, as those of a tag or of a flattened type do.
     pub(crate) outer: Vec<&'a Value>,
+    /// The schema with the names of its enum's members: its own, or one around it.
+    pub(crate) named: Option<&'a Value>,
 }
 
 impl<'a> Case<'a> {
@@ -28,18 +30,20 @@ impl<'a> Case<'a> {
 
 impl Interface {
     pub(crate) fn cases<'a>(&'a self, schema: &'a Value) -> Vec<Case<'a>> {
-        let (mut cases, mut waiting) = (Vec::new(), vec![(schema, Vec::new())]);
+        let (mut cases, mut waiting) = (Vec::new(), vec![(schema, Vec::new(), None)]);
         for _ in 0..MAX_VISITS {
-            let Some((schema, outer)) = waiting.pop() else { break };
+            let Some((schema, outer, named)) = waiting.pop() else { break };
+            let named = schema.get(NAMES).map(|_| schema).or(named);
             let list = |name| schema[name].as_array().map(|items| items.iter().take(MAX_VISITS));
             let name = schema["$ref"].as_str().and_then(|path| path.strip_prefix("#/$defs/"));
-            let case = |kind, constant| Case { kind, constant, schema, outer: outer.clone() };
+            let case =
+                |kind, constant| Case { kind, constant, schema, outer: outer.clone(), named };
             let own = schema.get("properties").map(|_| schema);
             let within =
-                |inner| (inner, outer.iter().copied().chain(own).take(MAX_OUTER).collect());
+                |inner| (inner, outer.iter().copied().chain(own).take(MAX_OUTER).collect(), named);
             let constant = |value| case(Some(kind_of(value)), Some(value));
-            if let Some(named) = name.and_then(|name| self.definition(name)) {
-                waiting.push(within(named));
+            if let Some(defined) = name.and_then(|name| self.definition(name)) {
+                waiting.push(within(defined));
             } else if let Some(alternatives) = list("oneOf").or_else(|| list("anyOf")) {
                 waiting.extend(alternatives.rev().map(within));
             } else if let Some(values) = list("enum") {

@@ -37,8 +37,8 @@ test("a declined charge releases the stock", async () => {
 });
 
 test("a charge with an unknown outcome keeps the stock", async () => {
-  const { shop, settle } = await open(503, 503);
-  await settle();
+  const { shop, settle } = await open();
+  shop.onHttp("payments", () => ({ status: 503 }));
   await shop.runFor(days(1));
   assert.deepEqual(await settle(), ["unknown", 2]);
 });

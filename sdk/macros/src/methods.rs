@@ -2,8 +2,11 @@
 //! the handle for tests, and the module's exports.
 
 mod mail;
+mod origins;
+mod races;
 mod returned;
 mod shields;
+mod signals;
 mod unmarked;
 mod web;
 mod workflows;
@@ -15,7 +18,7 @@ use syn::{
 };
 
 use self::returned::Returned;
-use crate::{documentation, lost_edits, private, probe, refuse, sandbox, take, used_fields};
+use crate::{documentation, private, refuse, take, used_fields};
 
 struct Method {
     ident: Ident,
@@ -33,7 +36,6 @@ struct Method {
     arguments: Vec<(Ident, Type)>,
     /// Its result's type, as a `Result`.
     outcome: Returned,
-    attributes: Vec<syn::Attribute>,
 }
 
 pub fn expand(options: Tokens, item: &mut ItemImpl) -> syn::Result<Tokens> {
@@ -67,21 +69,21 @@ pub fn expand(options: Tokens, item: &mut ItemImpl) -> syn::Result<Tokens> {
     let (web, webhooks) = (web::members(&methods), web::in_test(&methods));
     let test_object = quote!(::raft_kv_sdk::testing::TestObject<'a, #object>);
     let (mail, receiver) = (mail::members(&methods), mail::receiver(object, &methods));
-    let (destinations, signals) =
-        (mail::destinations(quote!(#item)), workflows::signals(quote!(#item)));
+    let (destinations, signals) = (
+        mail::destinations(quote!(#item)),
+        (!workflows.is_empty()).then(|| signals::describe(item)),
+    );
     let (replay, starter) = (
         workflows::members(item, &workflows),
         workflows::starter(object, ident, is_added, &workflows),
     );
     let children = workflows::children(object, &workflows);
     let descriptions = descriptions.chain(workflows.iter().map(workflows::describe));
-    let mut warnings = Tokens::from_iter([lost_edits::warnings(item), sandbox::warnings(item)]);
-    warnings.extend(methods.iter().chain(&workflows).map(|method| {
-        probe::check(object, [&item.attrs, &method.attributes], method.outcome.warning())
-    }));
     if !workflows.is_empty() {
+        races::check(item)?;
         shields::add(item);
     }
+    origins::mark(item);
     let (of, exports) = if is_added {
         narrow_contexts(item);
         (quote!(#object), None)
@@ -89,8 +91,6 @@ pub fn expand(options: Tokens, item: &mut ItemImpl) -> syn::Result<Tokens> {
         (quote!(()), Some(exports(object)))
     };
     Ok(quote! {
-        #warnings
-
         impl ::raft_kv_sdk::object::Methods for #object {
             const METHODS: &[#private::Method<Self>] = &[#(#rows),*];
             #[cfg(not(target_arch = "wasm32"))]
@@ -170,6 +170,12 @@ fn narrow_contexts(block: &mut ItemImpl) {
 fn exports(object: &Type) -> Tokens {
     let private = private();
     quote! {
+        const _: () = ::core::assert!(
+            !#private::AddedType::lacks_rules::<#object>(),
+            "a plugin with workflows needs `#[object(workflows = 2)]` on its main type; if its workflows \
+             were written without that, first read \"Code for the first rules\" in docs/workflows.md"
+        );
+
         ::raft_kv_sdk::plugin!(
             ::raft_kv_sdk::object::Objects<#object>,
             wake,
@@ -262,7 +268,6 @@ impl Method {
             takes_cx,
             arguments,
             outcome,
-            attributes: function.attrs.clone(),
         })
         .and_then(web::prepare)
         .map(Some)
@@ -295,7 +300,7 @@ impl Method {
         let personal = web::personal(self, block);
         let call =
             quote!(object.#ident(#cx #answer #request #(_arguments.argument::<#types>(#names)?),*));
-        let call = outcome.convert(call, self.writes);
+        let call = outcome.convert(call);
         let settled = (!self.writes).then(|| match used_fields::of(block, ident) {
             Some(fields) => quote!(#private::require_settled(Some(&[#(#fields),*]))?;),
             None => quote!(#private::require_settled(None)?;),

@@ -13,7 +13,7 @@ use syn::{
 
 use self::index::Index;
 use crate::steps::{self, Step};
-use crate::{documentation, private, probe, refuse, take};
+use crate::{documentation, private, refuse, take};
 
 const MAX_ADDED_TYPES: usize = 31;
 const MAX_NAME_LEN: usize = 64;
@@ -50,8 +50,7 @@ pub fn expand(options: Tokens, item: &mut ItemStruct) -> syn::Result<Tokens> {
     let (private, ident) = (private(), &item.ident);
     let [mut load, mut save, mut inspect, mut describe] = [(); 4].map(|()| Tokens::new());
     let (mut names, mut indexes) = (BTreeSet::new(), Vec::new());
-    let (mut warnings, mut wide, mut reader_names) =
-        (default_warning(item), Vec::new(), Vec::new());
+    let mut checks = Tokens::new();
     for (field, attributes) in item.fields.iter().zip(attributes) {
         let (ident, kind) = (field.ident.as_ref().expect("the fields have names"), &field.ty);
         let (name, default, declared) = field_options(&attributes)?;
@@ -60,11 +59,7 @@ pub fn expand(options: Tokens, item: &mut ItemStruct) -> syn::Result<Tokens> {
             return refuse(ident, "a field's stored name must be unique, and have no `$` or `:`");
         }
         indexes.extend(declared.iter().map(|index| index.expand(field, &name)));
-        reader_names.extend(declared.iter().map(|index| index.reader(ident).to_string()));
-        let check = |call| probe::check(&item.ident, [&item.attrs, &field.attrs], call);
-        warnings.extend(declared.iter().flat_map(Index::warnings).map(check));
-        let is_wide = probe::fact(kind, "IS_WIDE");
-        wide.push(quote!(if const #is_wide { ::core::stringify!(#ident) } else { "" }));
+        checks.extend(declared.iter().map(|index| index.checks([&item.attrs, &field.attrs])));
         let span = kind.span();
         let default = default.map_or_else(
             || quote_spanned!(span=> ::core::default::Default::default()),
@@ -94,16 +89,16 @@ pub fn expand(options: Tokens, item: &mut ItemStruct) -> syn::Result<Tokens> {
     let rules = match options.workflows.as_ref().map(|number| (number, number.base10_digits())) {
         None | Some((_, "1")) => None,
         Some((_, "2")) => Some(quote!(
-            const __SECOND_RULES: bool = true;
+            const __ACCEPTS_RULES: bool = true;
         )),
-        Some((number, _)) => return refuse(number, "`workflows` is 1 or 2"),
+        Some((number, _)) => return refuse(number, "write `workflows = 2`"),
     };
     let result = |value| quote!(::core::result::Result<#value, ::raft_kv_sdk::Failure>);
     let (loaded, done) = (result(quote!(Self)), result(quote!(())));
     Ok(quote! {
         #items
         #readers
-        #warnings
+        #checks
 
         impl ::raft_kv_sdk::object::Object for #ident {
             #constants
@@ -111,8 +106,6 @@ pub fn expand(options: Tokens, item: &mut ItemStruct) -> syn::Result<Tokens> {
             #pending
             #rules
             const NAMES: &[&str] = &[#(#names),*];
-            const __INDEX_READERS: &[&str] = &[#(#reader_names),*];
-            const __WIDE_FIELDS: &[&str] = &[#(#wide),*];
             const LAYOUT: ::raft_kv_sdk::Layout = #layout;
 
             fn load(fields: &mut #private::Members<'_>) -> #loaded {
@@ -133,18 +126,6 @@ pub fn expand(options: Tokens, item: &mut ItemStruct) -> syn::Result<Tokens> {
             }
         }
     })
-}
-
-/// Warns of a `Default` that is not derived, and so may differ from those of the fields.
-fn default_warning(item: &ItemStruct) -> Tokens {
-    let derives = item.attrs.iter().filter(|attribute| attribute.path().is_ident("derive"));
-    let lists = derives.filter_map(|attribute| attribute.meta.require_list().ok());
-    if lists.flat_map(|list| list.tokens.clone()).any(|token| token.to_string() == "Default") {
-        return Tokens::new();
-    }
-    let has_default = probe::fact(&item.ident, "HAS_DEFAULT");
-    let call = probe::warn_if(has_default, "ignored_default", item.ident.span());
-    probe::check(&item.ident, [&item.attrs, &[]], call)
 }
 
 /// A field's stored name, default and indexes.

@@ -86,10 +86,10 @@ fn shared(group: &[Step], newest: u32) -> syn::Result<Tokens> {
             let names = if *layout == newest { quote!(Some(#object::NAMES)) } else { quote!(None) };
             quote!(#private::convert(row, #object::SCOPE.name, (#function, #label), #names))
         });
-        let pending = group.iter().filter(|step| step.pending.is_some()).map(|step| {
-            let (object, is_up) = (step.object(), place == 0);
+        let pending = group.iter().any(|step| step.pending.is_some()).then(|| {
+            let is_up = place == 0;
             let declare = quote!(<Self as ::raft_kv_sdk::object::Object>::__pending());
-            quote!(#private::convert_pending(row, (#layout, #object::SCOPE.name), #is_up, #declare))
+            quote!(#private::convert_pending(row, #layout, #is_up, #declare))
         });
         let calls = calls
             .chain(pending)

@@ -27,6 +27,20 @@ fn mistakes_in_a_method_are_named() {
         ("#[workflow] pub async fn buy(wf: Workflow) {}", "`cx.start`"),
         ("#[workflow] async fn buy(wf: Workflow, all: HashSet<u8>) {}", "`BTreeSet`"),
         ("#[workflow] async fn buy(wf: Workflow) { rand::rng(); }", "`wf.random()`"),
+        (
+            "#[workflow] async fn f(wf: Workflow) { race(wf.sleep(t), wf.http(a).post(p, b)); }",
+            "can still take effect",
+        ),
+        (
+            "#[workflow] async fn f(wf: Workflow) { let a = Self::g(wf); race(a, wf.signal(s)); }
+             async fn g(wf: Workflow) { let api = wf.http(a); api.delete(p).await; }",
+            "can still take effect",
+        ),
+        (
+            "#[workflow] async fn f(wf: Workflow) { race(wf.child(k, n).g(), wf.sleep(t)); }
+             #[workflow] async fn g(wf: Workflow) { wf.http(a).put(p, b).await; }",
+            "can still take effect",
+        ),
         ("pub async fn wait(&self) {}", "cannot be async"),
         ("pub fn any<T>(&self, value: T) {}", "cannot be generic"),
         ("pub fn größe(&self) {}", "ASCII"),
@@ -88,44 +102,5 @@ fn mistakes_in_a_refusal_are_named() {
         ("enum E { #[refusal(Invalid, \"\")] NotAQuery }", "choose another"),
     ] {
         check(crate::refusal::expand(&syn::parse_str(item).unwrap()).unwrap_err(), item, expected);
-    }
-}
-
-#[test]
-fn edits_that_are_not_stored_are_found() {
-    let lost = [
-        "self.jobs.get(&id).unwrap().runs += 1;",
-        "self.jobs.get(&id).ok_or(NotFound)?.notes.push(text);",
-        "bump(&mut self.jobs.get(&id).unwrap());",
-        "let mut job = self.jobs.get(&id).unwrap(); job.runs += 1; cx.emit(job.clone()); Ok(job)",
-        "let mut job = self.find(id)?; job.run(); self.log(job.runs);",
-        "let mut job = self.find(id)?; self.jobs.insert(&id, job.clone()); job.runs = 1;",
-        "if let Some(mut job) = self.jobs.get(&id) { bump(&mut job); }",
-        "match self.jobs.get(&id) { Some(mut job) => job.runs += 1, None => {} }",
-        "for (id, mut job) in &self.jobs { job.runs += 1; self.log(id); }",
-        "self.jobs.values().for_each(|mut job| job.runs += 1);",
-        "let mut all: Vec<_> = self.jobs.values().collect(); for job in &mut all { job.runs += 1; }",
-        "cx.delete(); self.count = 1;",
-    ];
-    let stored = [
-        "self.jobs.edit(&id).unwrap().runs += 1;",
-        "self.jobs.get(&id).ok_or(NotFound)?.check()?; self.jobs.get(&id).unwrap();",
-        "let mut job = self.find(id)?; job.runs += 1; self.jobs.insert(&id, job.clone()); job",
-        "let mut job = self.find(id)?; job.runs += 1; self.last = Some(job);",
-        "let mut job = self.find(id)?; job.runs += 1; self.save(Job { id, ..job });",
-        "let mut job = self.find(id)?; let id = job.notes.pop(); self.jobs.insert(&id, job);",
-        "let mut all: Vec<_> = self.jobs.values().collect(); all.sort(); all",
-        "let all: Vec<_> = self.jobs.iter().collect(); \
-         for (id, mut job) in all { job.runs += 1; self.jobs.insert(&id, job); }",
-        "if done { cx.delete(); return; } self.count = 1;",
-    ];
-    for (bodies, count) in [(&lost[..], 1), (&stored[..], 0)] {
-        for body in bodies {
-            let find =
-                "fn find(&self, id: u8) -> Result<Job> { Ok(self.jobs.get(&id).ok_or(NotFound)?) }";
-            let block =
-                syn::parse_str(&format!("impl A {{ pub fn f(&mut self) {{ {body} }} {find} }}"));
-            assert_eq!(crate::lost_edits::find(&block.unwrap()).len(), count, "{body}");
-        }
     }
 }

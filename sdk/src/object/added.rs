@@ -56,6 +56,12 @@ impl AddedType {
         }
     }
 
+    /// Whether the plugin with this main type has workflows, but no `workflows = 2`.
+    pub const fn lacks_rules<O: Methods>() -> bool {
+        let uses = uses::<O>();
+        uses.workflows && !uses.accepts_rules
+    }
+
     /// Fails to compile if two types would share their rows, or differ only in the case of their names.
     pub const fn check_names(main: &str, mut types: &[Self]) {
         let mut name = main;
@@ -78,7 +84,9 @@ pub(super) struct Uses {
     pub(super) mail: bool,
     pub(super) workflows: bool,
     pub(super) web: bool,
-    pub(super) rules: workflow::Rules,
+    /// Whether a type has `workflows = 2`.
+    accepts_rules: bool,
+    pub(super) source: workflow::SourceHash,
 }
 
 impl Uses {
@@ -87,9 +95,10 @@ impl Uses {
             mail: O::TAKES_MAIL || O::HAS_WORKFLOWS,
             workflows: O::HAS_WORKFLOWS,
             web: O::HAS_WEB,
-            rules: workflow::Rules::NONE
-                .with(O::__SECOND_RULES, O::__CODE[0].as_bytes())
-                .with(false, O::__CODE[1].as_bytes()),
+            accepts_rules: O::__ACCEPTS_RULES,
+            source: workflow::SourceHash::NONE
+                .with(O::__CODE[0].as_bytes())
+                .with(O::__CODE[1].as_bytes()),
         }
     }
 }
@@ -101,7 +110,8 @@ pub(super) const fn uses<O: Methods>() -> Uses {
         all.mail |= uses.mail;
         all.workflows |= uses.workflows;
         all.web |= uses.web;
-        all.rules = all.rules.with(uses.rules.is_second, &uses.rules.code.to_le_bytes());
+        all.accepts_rules |= uses.accepts_rules;
+        all.source = all.source.with(&uses.source.0.to_le_bytes());
         types = rest;
     }
     all
@@ -117,7 +127,8 @@ pub(super) fn enter<O: Methods>() {
     LISTED.set(O::SCOPE.is_main().then_some(O::ADDED));
     super::pending::wire::DECLARED.set(O::__pending());
     if const { uses::<O>().workflows } {
-        workflow::RULES.set(O::__rules());
+        workflow::SOURCE.set(O::__source());
+        workflow::resume::LAYOUT.set(O::__layout());
     }
 }
 

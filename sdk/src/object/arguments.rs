@@ -1,17 +1,36 @@
-//! Finds the parts of an argument that its type has lost: digits of large integers, and members.
+//! Refuses an argument of which its type has lost a part: digits of a large integer, or members.
+//!
+//! A timer, a callback, a run or a message of the own keyspace may be from another version, whose types had other
+//! members. No caller could correct it, so it runs without them.
 
 use super::json::{self, shown};
 use super::{call, machine::Data, unknown::Type};
-use crate::Failure;
+use crate::{Failure, QueryContext};
 
-/// A longer argument is not searched for unknown members, which would cost much of its call's fuel.
-const SEARCHED_BYTES: usize = 4096;
 /// A float holds every integer with fewer digits.
 const LONG_DIGITS: usize = 16;
 
-/// Refuses a rounded integer, and warns of ignored members.
+/// The arguments of a call.
+pub(super) struct Arguments<'a> {
+    pub(super) json: &'a [u8],
+    /// Whether a version of this plugin wrote them.
+    pub(super) is_own_work: fn(&QueryContext<'_>) -> bool,
+}
+
+impl<'a> Arguments<'a> {
+    /// Those of a timer or a callback.
+    pub(super) fn stored(json: &'a [u8]) -> Self {
+        Self { json, is_own_work: |_| true }
+    }
+}
+
+pub(super) fn is_own_work() -> bool {
+    call::try_with(|call| (call.is_own_work)(call.reader)) != Some(false)
+}
+
+/// Refuses a rounded integer, and a caller's unknown members.
 pub(super) fn check<T: Data>(name: &str, given: &str, value: &T) -> Result<(), Failure> {
-    let has_members = given.len() <= SEARCHED_BYTES && given.contains('{');
+    let has_members = given.starts_with(['{', '[']) && given.contains('{') && !is_own_work();
     let is_long = has_long_number(given.as_bytes());
     let read = (has_members || is_long).then(|| json::text(value)).flatten();
     let Some(read) = read.filter(|read| read != given) else { return Ok(()) };
@@ -21,18 +40,55 @@ pub(super) fn check<T: Data>(name: &str, given: &str, value: &T) -> Result<(), F
             shown(integer)
         )));
     }
+    // A member that is not written back may still be known, as an alias is. Only the slower search can tell.
     if has_members
+        && !has_all_members(&read, given)
         && let Some((_, names)) = Type::with::<T, _>(|of| of.merge([given, &read, &read]))
+        && let Some(unknown) = names.first()
     {
-        let names = Vec::from_iter(names).join(", ");
-        let problem = format!(
-            "the argument {name:?} has unknown members, which are ignored: {}; \
-             `#[serde(deny_unknown_fields)]` refuses them",
-            shown(&names)
-        );
-        call::try_with(|call| call.warn(&problem));
+        let message = format!("the argument {name:?} has the unknown member {:?}", shown(unknown));
+        return Err(json::invalid(message));
     }
     Ok(())
+}
+
+/// Whether `read` has each member of `given`, at the same place.
+fn has_all_members(read: &str, given: &str) -> bool {
+    let [mut read, mut given] = [read, given].map(|text| member_paths(text.as_bytes()));
+    if read == given {
+        return true;
+    }
+    read.sort_unstable();
+    given.sort_unstable();
+    let mut known = read.iter();
+    given.iter().all(|path| known.any(|other| other == path))
+}
+
+/// A hash of the path of each member in JSON.
+fn member_paths(text: &[u8]) -> Vec<u64> {
+    // A step of FNV-1a.
+    let extend = |path: u64, part: u8| (path ^ u64::from(part)).wrapping_mul(0x100_0000_01b3);
+    // `around` has the paths of the open objects and arrays, and `path` that of the next value.
+    let (mut paths, mut around, mut path, mut at) = (Vec::new(), Vec::new(), 0, 0);
+    while let Some(&byte) = text.get(at) {
+        let start = at;
+        at = if byte == b'"' { json::end_of_string(text, start) } else { start + 1 };
+        match byte {
+            b'{' | b'[' => {
+                around.push(path);
+                path = extend(path, byte);
+            }
+            b'}' | b']' => path = around.pop().unwrap_or_default(),
+            b',' => path = extend(path, byte),
+            b'"' if text[at..].trim_ascii_start().starts_with(b":") => {
+                let object = around.last().copied().unwrap_or_default();
+                path = text[start..at].iter().copied().fold(object, extend);
+                paths.push(path);
+            }
+            _ => {}
+        }
+    }
+    paths
 }
 
 /// Whether a text has so many digits in a row that a float may round them. Fractions do not count.

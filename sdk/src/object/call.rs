@@ -3,6 +3,7 @@
 
 use std::any::TypeId;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 
 use super::initial::Draws;
 use super::rows::Address;
@@ -27,7 +28,10 @@ pub(super) struct Running<'c, 'h> {
     pub(super) exists: Cell<bool>,
     pub(super) draws: Draws,
     pub(super) indexes: super::index::Indexes,
-    has_late_write: Cell<bool>,
+    /// Whether a version of this plugin wrote the arguments. It is a function, since few calls need to know.
+    pub(super) is_own_work: fn(&QueryContext<'_>) -> bool,
+    /// The addresses of the fields that have got a new value.
+    pub(super) replaced: RefCell<BTreeSet<usize>>,
     /// The workflow runs that advance when the method has returned.
     pub(super) due_runs: RefCell<Vec<String>>,
 }
@@ -47,7 +51,7 @@ impl<'c, 'h> Running<'c, 'h> {
         object: Address<'c>,
         method: &'c str,
     ) -> Self {
-        let (failure, is_deleted, exists, draws, has_late_write) = Default::default();
+        let (failure, is_deleted, exists, draws) = Default::default();
         Self {
             reader,
             writer,
@@ -59,7 +63,8 @@ impl<'c, 'h> Running<'c, 'h> {
             exists,
             draws,
             indexes: Default::default(),
-            has_late_write,
+            is_own_work: |_| true,
+            replaced: RefCell::default(),
             due_runs: RefCell::default(),
         }
     }
@@ -106,10 +111,15 @@ impl<'c, 'h> Running<'c, 'h> {
         crate::warn!(self.reader, "{}, method {}: {problem}", self.object, self.method);
     }
 
-    /// Warns of the first row or timer that is written only to be deleted.
-    pub(super) fn note_write(&self) {
-        if self.is_deleted.get() && !self.has_late_write.replace(true) {
-            self.warn("a write after `cx.delete()` is deleted with the object");
+    /// Fails the call if a row or a timer is written only to be deleted.
+    pub(super) fn require_alive(&self) {
+        if self.is_deleted.get() {
+            let message = format!(
+                "{}, method {}: a write after `cx.delete()` is deleted with the object: write first, \
+                 or clear the object instead",
+                self.object, self.method
+            );
+            self.check::<()>(Err(Failure::new(codes::UNWRITABLE, message)));
         }
     }
 

@@ -1,14 +1,16 @@
 //! Runs the callbacks of an object's messages.
 //!
-//! A callback's method and arguments are a row of the object, so `cx.delete()` cancels it. The row's id is
-//! random, so that a new object of the same key gets none of its predecessor's answers.
+//! A callback's method and arguments are a row of the object, so `cx.delete()` cancels it. The row's id is its
+//! [cause](super::cause) in hex, so that a new object of the same key gets none of its predecessor's answers.
 
+use super::arguments::Arguments;
+use super::cause::{self, Cause};
 use super::machine::{self, Kind, key_text};
 use super::rows::{self, Address};
 use super::{Error, ErrorKind, Methods, added, call, json};
 use crate::mail::{Origin, Outcome, Refused};
 use crate::timers::Scope;
-use crate::{Context, Failure, QueryContext, Response, codes};
+use crate::{Context, Failure, Response, codes};
 
 /// `TYPE/mID` for a message, and `TYPE/hID` for an HTTP call.
 pub(super) struct Token<'a> {
@@ -26,13 +28,6 @@ impl<'a> Token<'a> {
         let (of, rest) = str::from_utf8(bytes).ok()?.split_once('/')?;
         Some(Self { of, is_http: rest.starts_with('h'), id: rest.strip_prefix(['h', 'm'])? })
     }
-}
-
-/// 32 hex digits. Readers see them, so they must not reveal the seed.
-pub(super) fn new_id(context: &QueryContext<'_>) -> String {
-    let mut bytes = [0; 16];
-    crate::entropy::fill(context.seed(), context.next_generator().into(), &mut bytes);
-    uuid::Uuid::from_bytes(bytes).simple().to_string()
 }
 
 pub(super) fn route<O: Methods>(context: &Context<'_>, token: &[u8]) -> Result<Response, Failure> {
@@ -68,7 +63,8 @@ pub(super) fn run<O: Methods>(
         let message = format!("{object}: its callback {} no longer exists", name.escape_ascii());
         Error::named(ErrorKind::NotFound, "unknown_method", message)
     })?;
-    machine::run(scope, method, arguments, (context, Some(context)))
+    let _acting = cause::act(Cause::from_hex(id), &[]);
+    machine::run(scope, method, Arguments::stored(arguments), (context, Some(context)))
 }
 
 /// Removes a callback that will never run.

@@ -71,6 +71,7 @@ impl Cx {
                 crate::entropy::fill(call.reader.seed(), stream, &mut bytes);
             });
         }
+        cause::note_drawn(&bytes);
         uuid::Builder::from_random_bytes(bytes).into_uuid()
     }
 
@@ -85,7 +86,7 @@ impl Cx {
     }
 
     /// Deletes the object with its tables and timers, when the method has ended without an error.
-    /// That cancels its callbacks and delayed messages. Its other messages still go.
+    /// That cancels its callbacks and delayed messages. Its other messages still go. A later write fails the call.
     pub fn delete(&self) {
         call::with(|call| call.is_deleted.set(true));
     }
@@ -209,12 +210,12 @@ impl<O: 'static> Scheduled<O> {
         let (mut command, name) = (Writer::new(method), &*self.timer.name);
         call::with(|call| {
             call.require_owner::<O>("the timer's method");
-            call.note_write();
+            call.require_alive();
             call.check(arguments(&mut command).and_then(|()| {
                 check_timer(call.reader, call.object, name)?;
                 let key = call.object.row(rows::CALLS, name)?;
                 call.object.scope.set(call.writer(), name, self.time_ms)?;
-                cause::draw(call.writer(), call.object, name);
+                cause::keep(call.writer(), call.object, name);
                 rows::put(call.writer(), &key, &command.finish())
             }))
         });

@@ -1,13 +1,14 @@
 //! An object type's interface as JSON, which `raft-kv-plugin build` puts into the module.
 
-use std::mem::take;
+use std::{collections::BTreeMap, mem::take};
 
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
 use super::machine::{Data, Kind};
 use super::outcome::Outcome;
-use super::{Methods, Pending, Refusal, StoredRow, migrate::actions};
+use super::{Methods, Pending, Refusal, StoredRow, enums, json::invalid, migrate::actions};
+use crate::Failure;
 
 type StepFn = fn(&mut StoredRow) -> super::Result;
 
@@ -24,8 +25,10 @@ pub struct Description {
     steps: Vec<(u32, &'static str, StepFn, StepFn)>,
     methods: Vec<Value>,
     workflows: Vec<Value>,
-    /// Whether each signal may have numbers. None in layout 1, to which no step leads.
-    signals: Option<Map<String, Value>>,
+    /// The schemas of each signal, from all places that await it.
+    signals: BTreeMap<String, Vec<Value>>,
+    /// An enum that is stored as numbers without its names.
+    unnamed: Option<String>,
     /// The arguments of the next method.
     arguments: Vec<Value>,
     /// The lists `endpoints` and `keyspaces`.
@@ -34,7 +37,22 @@ pub struct Description {
 
 impl Description {
     fn schema<T: JsonSchema>(&mut self) -> Value {
-        self.schemas.subschema_for::<T>().to_value()
+        let schema = self.schemas.subschema_for::<T>().to_value();
+        self.check(&schema, |_| None);
+        schema
+    }
+
+    /// The same for a type that the plugin reads.
+    fn data<T: Data>(&mut self) -> Value {
+        let schema = self.schemas.subschema_for::<T>().to_value();
+        self.check(&schema, |json| serde_json::from_str::<T>(json).err());
+        schema
+    }
+
+    fn check(&mut self, schema: &Value, parse: enums::Parse) {
+        if self.unnamed.is_none() {
+            self.unnamed = enums::unnamed(schema, self.schemas.definitions(), parse);
+        }
     }
 
     /// Names the type, and the layouts whose steps are irreversible.
@@ -58,19 +76,19 @@ impl Description {
     }
 
     pub(super) fn field<T: Data>(&mut self, name: &str) {
-        let schema = self.schema::<T>();
+        let schema = self.data::<T>();
         self.fields.insert(name.to_owned(), schema);
     }
 
     pub(super) fn table<K: Data, V: Data>(&mut self, name: &str) {
-        let table = json!({ "key": self.schema::<K>(), "value": self.schema::<V>() });
+        let table = json!({ "key": self.schema::<K>(), "value": self.data::<V>() });
         self.tables.insert(name.to_owned(), table);
     }
 
     /// Adds an argument to the next method.
     pub fn argument<T: Data>(&mut self, name: &str) {
         let required = serde_json::from_str::<T>("null").is_err();
-        let argument = json!({ "name": name, "schema": self.schema::<T>(), "required": required });
+        let argument = json!({ "name": name, "schema": self.data::<T>(), "required": required });
         self.arguments.push(argument);
     }
 
@@ -108,11 +126,14 @@ impl Description {
     }
 
     /// Adds a signal.
-    pub fn signal(&mut self, name: &str, may_have_numbers: bool) {
-        if let Some(signals) = &mut self.signals {
-            let known = signals.entry(name).or_insert(false.into());
-            *known = (may_have_numbers || *known == true).into();
-        }
+    pub fn signal<T: Data>(&mut self, name: &str) {
+        let schema = self.data::<T>();
+        self.signals.entry(name.to_owned()).or_default().push(schema);
+    }
+
+    /// Adds a signal whose type is inferred or local.
+    pub fn untyped_signal(&mut self, name: &str) {
+        self.signals.entry(name.to_owned()).or_default().push(true.into());
     }
 
     /// Marks the last method as `message`, `callback`, `web` or `webhook`.
@@ -159,15 +180,15 @@ pub(super) fn object_type<O: Methods>(description: &mut Description) -> Value {
     if O::HAS_WORKFLOWS {
         members["workflows"] = take(&mut description.workflows).into();
     }
-    if let Some(signals) = description.signals.as_mut().filter(|signals| !signals.is_empty()) {
-        members["signals"] = take(signals).into();
+    for (name, mut schemas) in take(&mut description.signals) {
+        schemas.dedup();
+        members["signals"][name] = json!({ "anyOf": schemas });
     }
     members
 }
 
-pub(super) fn interface<O: Methods>() -> Value {
-    let mut description =
-        Description { signals: (O::LAYOUT.number > 1).then(Map::new), ..Description::default() };
+pub(super) fn interface<O: Methods>() -> Result<Value, Failure> {
+    let mut description = Description::default();
     let mut interface = object_type::<O>(&mut description);
     if let Some(declare) = O::__pending() {
         interface["pending"] = json!(Pending::of(declare).all);
@@ -182,6 +203,14 @@ pub(super) fn interface<O: Methods>() -> Value {
     for (list, names) in description.destinations {
         interface[&list] = names;
     }
+    if let Some(name) = description.unnamed {
+        return Err(invalid(format!(
+            "the enum {name} is stored as numbers, so a switch needs the names of its members: \
+             write `#[stored]` above its `#[derive(Serialize_repr, Deserialize_repr)]`, and derive no schema"
+        )));
+    }
     interface["$defs"] = description.schemas.take_definitions(true).into();
-    interface
+    #[cfg(feature = "decimal")]
+    super::decimals::describe(&mut interface);
+    Ok(interface)
 }

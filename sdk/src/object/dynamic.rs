@@ -4,7 +4,6 @@ use std::ops::RangeBounds;
 
 use super::json::{Members, Writer};
 use super::machine::Data;
-use super::unknown::Type;
 use super::{Cx, Methods, StoredRow, Table, call};
 use crate::storage::Key;
 use crate::{Buffer, Failure, Layout};
@@ -26,10 +25,10 @@ pub const fn table<K: Key, V: Data>(name: &'static str) -> Table<K, V> {
 }
 
 /// Sets a row to JSON of a type that is known only at run time.
-pub fn insert(table: &str, key: &impl Key, value: &str, of: Type<'_>) {
+pub fn insert(table: &str, key: &impl Key, value: &str) {
     call::with(|call| {
         let key = call.object.row(table, key);
-        call.check(key.and_then(|key| super::table::put(call, table, &key, value.as_bytes(), of)))
+        call.check(key.and_then(|key| super::table::put(call, table, &key, value.as_bytes())))
     });
 }
 
@@ -65,9 +64,19 @@ pub fn write_member(writer: &mut Writer, name: &str, json: &str) -> Result<(), F
     writer.name(name).map(|bytes| bytes.extend_from_slice(json.as_bytes()))
 }
 
+/// Whether the running call is a query.
+pub fn is_query() -> bool {
+    call::with(|call| call.is_query())
+}
+
 /// Whether the running call's object was stored before.
 pub fn exists() -> bool {
     call::with(|call| call.exists.get())
+}
+
+/// Whether a version of this plugin wrote the running call's arguments.
+pub fn is_own_work() -> bool {
+    super::arguments::is_own_work()
 }
 
 /// Logs a warning with the running call's key and method.

@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use super::workflow::bugs::Witness;
 use crate::{Failure, codes};
 
 /// The result of a method that can refuse.
@@ -54,22 +55,43 @@ impl ErrorKind {
 }
 
 /// A refusal by a method. The call's writes, timers, events and messages are dropped.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone)]
 pub struct Error {
     kind: ErrorKind,
     name: Cow<'static, str>,
     message: String,
+    _witness: Witness,
+}
+
+impl PartialEq for Error {
+    fn eq(&self, other: &Self) -> bool {
+        (self.kind, &self.name, &self.message) == (other.kind, &other.name, &other.message)
+    }
+}
+
+impl Eq for Error {}
+
+impl fmt::Debug for Error {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut members = formatter.debug_struct("Error");
+        members.field("kind", &self.kind).field("name", &self.name);
+        members.field("message", &self.message).finish()
+    }
 }
 
 impl Error {
     /// An error that is named after its kind, such as `not_found`.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self::named(kind, kind.name(), message)
+        let mut error = Self::named(kind, kind.name(), message);
+        if kind == ErrorKind::Internal {
+            error._witness = Witness::of(&error.message);
+        }
+        error
     }
 
     #[doc(hidden)]
     pub fn named(kind: ErrorKind, name: &'static str, message: impl Into<String>) -> Self {
-        Self { kind, name: name.into(), message: message.into() }
+        Self { kind, name: name.into(), message: message.into(), _witness: Witness::default() }
     }
 
     /// Its kind.
@@ -108,10 +130,10 @@ impl From<Failure> for Error {
         let kind = ErrorKind::ALL.into_iter().find(|kind| codes::OBJECT + *kind as u32 == code);
         match kind.zip(message.split_once(": ")) {
             Some((kind, (name, text))) => {
-                Self { kind, name: name.to_owned().into(), message: text.to_owned() }
+                Self { name: name.to_owned().into(), ..Self::named(kind, "", text) }
             }
             None if code == codes::TOO_LONG => Self::named(ErrorKind::Invalid, "too_long", message),
-            None => Self::new(ErrorKind::Internal, message),
+            None => Self::named(ErrorKind::Internal, ErrorKind::Internal.name(), message),
         }
     }
 }

@@ -19,17 +19,16 @@ pub(super) struct Draws {
     unsettled: RefCell<Vec<&'static str>>,
 }
 
-/// Notes that `getrandom` was called, and warns if that was in a query.
+/// Notes that `getrandom` was called, and says whether that was for the answer of a query.
 #[cfg(target_arch = "wasm32")]
-pub(crate) fn note_entropy() {
-    call::try_with(|call| {
+pub(crate) fn note_entropy() -> bool {
+    let note = |call: &call::Running<'_, '_>| {
         call.draws.entropy.set(true);
-        if call.is_query() && !call.draws.is_entropy_allowed.get() {
-            let line = "a query has no random numbers, and gets the same ones each time: make the \
-                        method a command with `&mut self`";
-            call.reader.log(crate::Level::Warn, line);
-        }
-    });
+        // The check before a switch reads rows, which may draw defaults, and uses none of them.
+        let is_method = !call.method.starts_with('$');
+        call.is_query() && is_method && !call.draws.is_entropy_allowed.get()
+    };
+    call::try_with(note) == Some(true)
 }
 
 /// Lets `work` draw a query's fixed numbers. The caller keeps them from the result.

@@ -90,7 +90,7 @@ pub(super) fn answer<O: Methods>(
         return (added.show)(added.scope, context, &request()?);
     }
     match name {
-        b"$describe" => respond(&describe::interface::<O>()),
+        b"$describe" => respond(&describe::interface::<O>()?),
         b"$steps" => respond(&describe::steps::<O>()),
         b"$list" => list(Scope::MAIN, context, &request()?),
         b"$show" => show::<O>(Scope::MAIN, context, &request()?),

@@ -53,7 +53,7 @@ impl<'a> Visitor<'a> for Members<'a> {
 
 impl<'a> Members<'a> {
     /// An empty text has no members.
-    pub(super) fn parse(text: &'a [u8]) -> serde_json::Result<Self> {
+    pub fn parse(text: &'a [u8]) -> serde_json::Result<Self> {
         if text.trim_ascii().is_empty() {
             Ok(Self::default())
         } else {
@@ -67,7 +67,7 @@ impl<'a> Members<'a> {
     }
 
     /// Each name with the JSON of its value.
-    pub(super) fn texts(&self) -> impl Iterator<Item = (&str, &'a str)> {
+    pub fn texts(&self) -> impl Iterator<Item = (&str, &'a str)> {
         self.0.iter().map(|(name, value)| (&**name, value.get()))
     }
 
@@ -105,6 +105,8 @@ impl<'a> Members<'a> {
             Some(_) => invalid(format!("the argument {name:?} is wrong: {}", problem(&error))),
             None => invalid(format!("the argument {name:?} is missing")),
         })?;
+        #[cfg(feature = "decimal")]
+        super::decimals::check(name, given, || text(&read))?;
         arguments::check(name, given, &read).map(|()| read)
     }
 
@@ -262,11 +264,12 @@ impl Writer {
         Self { replaced, ..Self::new("") }
     }
 
-    /// Writes a field with the unknown members of the one that it replaces.
+    /// Writes a field with the unknown members of the stored one, unless it was replaced.
     pub(super) fn field<T: Data>(&mut self, name: &str, value: &T) -> Result<(), Failure> {
         let start = self.name(name)?.len();
         write_whole(&mut self.bytes, name, value)?;
         if let Some((_, stored)) = self.replaced.iter().find(|(found, _)| found == name)
+            && !super::unknown::is_replaced(value)
             && let Some(merged) =
                 Type::with::<T, _>(|of| of.keep_unknown(stored.as_bytes(), &self.bytes[start..]))
         {

@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::added::{self, AddedType};
+use super::arguments::Arguments;
 use super::call::Running;
 use super::describe::Description;
 use super::index::{self, IndexDefinition};
@@ -35,15 +36,9 @@ pub trait Object: Sized {
     const NAMES: &[&str] = &[];
     #[doc(hidden)]
     const ADDED: &[AddedType] = &[];
-    /// The names of the methods that read its indexes.
-    #[doc(hidden)]
-    const __INDEX_READERS: &[&str] = &[];
-    /// For each field, its name if it is an integer of more than 32 bits.
-    #[doc(hidden)]
-    const __WIDE_FIELDS: &[&str] = &[];
     /// Whether it has `workflows = 2`.
     #[doc(hidden)]
-    const __SECOND_RULES: bool = false;
+    const __ACCEPTS_RULES: bool = false;
     #[doc(hidden)]
     fn load(fields: &mut Members<'_>) -> Result<Self, Failure>;
     #[doc(hidden)]
@@ -56,6 +51,10 @@ pub trait Object: Sized {
     #[doc(hidden)]
     fn __indexes(_of: &str) -> &'static [IndexDefinition] {
         &[]
+    }
+    #[doc(hidden)]
+    fn __layout() -> u32 {
+        const { Self::LAYOUT.number }
     }
     /// Its steps' conversions of work under way.
     #[doc(hidden)]
@@ -89,8 +88,8 @@ pub trait Methods: Object + 'static {
     #[doc(hidden)]
     const __CODE: [&str; 2] = ["", ""];
     #[doc(hidden)]
-    fn __rules() -> workflow::Rules {
-        const { added::uses::<Self>().rules }
+    fn __source() -> workflow::SourceHash {
+        const { added::uses::<Self>().source }
     }
     /// Runs a workflow until it ends, or with `None` has to wait.
     #[doc(hidden)]
@@ -127,7 +126,8 @@ pub trait ObjectEvent: Serialize + JsonSchema {}
 /// A type that can be stored or passed.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be stored or passed as JSON",
-    note = "add `#[stored]` to a type of your own, and use owned types such as `String`"
+    note = "add `#[stored]` to a type of your own, and use owned types such as `String`",
+    note = "for `rust_decimal::Decimal` or a time of jiff, add the feature `decimal` or `jiff` to raft-kv-sdk in Cargo.toml"
 )]
 pub trait Data: Serialize + DeserializeOwned + JsonSchema {}
 
@@ -137,7 +137,8 @@ impl<T: Serialize + DeserializeOwned + JsonSchema> Data for T {}
 /// A field of an object.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be a field of an object",
-    note = "add `#[stored]` to a type of your own; a `Table` must be a field by itself"
+    note = "add `#[stored]` to a type of your own; a `Table` must be a field by itself",
+    note = "for `rust_decimal::Decimal` or a time of jiff, add the feature `decimal` or `jiff` to raft-kv-sdk in Cargo.toml"
 )]
 pub trait Field: Sized {
     /// Takes the field from the stored ones, if it is there.
@@ -263,6 +264,8 @@ impl<O: Methods> StateMachine for Objects<O> {
         {
             return super::delete::on_delete::<O>(context, rest);
         }
+        let _acting =
+            if const { added::uses::<O>().mail } { cause::handle(context, command) } else { None };
         if const { added::uses::<O>().mail } && O::__pending().is_some() {
             return route::<O>((context, Some(context)), &wire::incoming(context, command)?);
         }
@@ -404,7 +407,13 @@ pub(super) fn call<O: Methods>(
         );
         return Err(Error::named(ErrorKind::Invalid, "not_a_query", message).into());
     }
-    run(scope, method, arguments, access).map_err(for_caller)
+    let is_own_work = is_own_message::<O>;
+    run(scope, method, Arguments { json: arguments, is_own_work }, access).map_err(for_caller)
+}
+
+fn is_own_message<O: Methods>(context: &QueryContext<'_>) -> bool {
+    O::TAKES_MAIL
+        && matches!(context.origin(), Some(Origin::Message(Sender { keyspace: None, .. })))
 }
 
 pub(super) fn on_timer<O: Methods>(
@@ -422,7 +431,7 @@ pub(super) fn on_timer<O: Methods>(
     if workflow::sweep::expire(context, object, name, &command)? {
         return Ok(());
     }
-    let _firing = cause::fire(context, object, name);
+    let _acting = cause::fire(context, object, name);
     let (name, arguments) = split(&command);
     let mut commands = O::methods(scope.name)
         .iter()
@@ -431,7 +440,7 @@ pub(super) fn on_timer<O: Methods>(
         let message = format!("its method {} no longer exists", name.escape_ascii());
         Failure::new(codes::UNREADABLE, message)
     })?;
-    match run(scope, method, arguments, (context, Some(context))) {
+    match run(scope, method, Arguments::stored(arguments), (context, Some(context))) {
         Err(failure) if failure.message.starts_with(OUTBOX_FULL) => Err(failure),
         Err(failure) => Err(Failure::new(failure.code, Error::from(failure).message())),
         Ok(_) => Ok(()),
@@ -457,10 +466,7 @@ fn callable<'m, O: Methods>(
     let (name, arguments) = split(message);
     let is_callable = |method: &&Method<O>| match method.kind {
         Kind::Query | Kind::Command => true,
-        Kind::Handler => {
-            O::TAKES_MAIL
-                && matches!(context.origin(), Some(Origin::Message(Sender { keyspace: None, .. })))
-        }
+        Kind::Handler => is_own_message::<O>(context),
         Kind::Timer | Kind::Callback | Kind::Webhook => false,
     };
     let methods = || O::methods(scope.name).iter();
@@ -496,16 +502,17 @@ pub(super) fn stored_fields(row: &[u8]) -> Result<Members<'_>, Failure> {
 pub(super) fn run<O: Methods>(
     scope: &'static Scope,
     method: &Method<O>,
-    arguments: &[u8],
+    Arguments { json, is_own_work }: Arguments<'_>,
     (reader, writer): Access<'_, '_>,
 ) -> Result<Response, Failure> {
-    let mut arguments = Members::parse(arguments)
+    let mut arguments = Members::parse(json)
         .map_err(|error| json::invalid(format!("the arguments are no JSON object: {error}")))?;
     arguments.check_names(scope.name, method.name, method.arguments)?;
     let key = reader.key();
     let writer = writer.filter(|_| method.kind != Kind::Query);
-    let call =
+    let mut call =
         Running::new::<O>((reader, writer), Address { scope, key: key_text(&key)? }, method.name);
+    call.is_own_work = is_own_work;
     call.run(|| {
         let row_key = call.object.fields()?;
         let row = reader.get(&row_key);
@@ -531,7 +538,7 @@ pub(super) fn run<O: Methods>(
             rows::put(context, &row_key, &changed)?;
         }
         if O::HAS_WORKFLOWS {
-            workflow::advance_due(&call, O::__replay)?;
+            workflow::advance_due(&call)?;
         }
         Ok(response)
     })

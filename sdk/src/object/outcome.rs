@@ -9,14 +9,14 @@ use crate::{Failure, Response};
 pub trait Returned<const IS_RESULT: bool, const IS_TAGGED: bool> {
     /// The type as a `Result`.
     type Outcome;
-    /// `writes` is false for a query.
-    fn outcome(self, writes: bool) -> Self::Outcome;
+    /// Converts it.
+    fn outcome(self) -> Self::Outcome;
 }
 
 impl<T> Returned<false, false> for T {
     type Outcome = Result<T>;
 
-    fn outcome(self, _: bool) -> Result<T> {
+    fn outcome(self) -> Result<T> {
         Ok(self)
     }
 }
@@ -24,18 +24,17 @@ impl<T> Returned<false, false> for T {
 impl<T> Returned<true, false> for T {
     type Outcome = T;
 
-    fn outcome(self, _: bool) -> T {
+    fn outcome(self) -> T {
         self
     }
 }
 
-/// An alias of a `Result` whose error is data. The callers of released plugins expect `{"Ok": ..}`,
-/// and `{"Err": ..}` from a query.
+/// An alias of a `Result` whose error is data. The callers of released plugins expect `{"Ok": ..}`.
 impl<T, E: Data> Returned<true, true> for Result<T, E> {
     type Outcome = Result<Self>;
 
-    fn outcome(self, writes: bool) -> Result<Self> {
-        let (Err(error), true) = (&self, writes) else { return Ok(self) };
+    fn outcome(self) -> Result<Self> {
+        let Err(error) = &self else { return Ok(self) };
         let message = match serde_json::to_value(error) {
             Ok(Value::String(text)) => text,
             Ok(other) => other.to_string(),

@@ -75,6 +75,9 @@ pub(super) struct Conversion {
     part: Part,
     name: &'static str,
     argument: &'static str,
+    /// Tells the check that a result is converted in parents too, which SDK 0.3.0 leaves out.
+    #[serde(rename = "inParents", skip_serializing_if = "std::ops::Not::not")]
+    in_parents: bool,
     #[serde(skip)]
     change: Change,
 }
@@ -101,7 +104,7 @@ impl Pending {
         self.__add(Part::Signal, [name, ""], typed(up, down));
     }
 
-    /// Converts the results of a workflow's ended runs. A method's result has to keep its meaning.
+    /// Converts the results of a workflow's ended runs, also in the runs that await them as children. A method's result has to keep its meaning.
     pub fn result<A: Data + 'static, B: Data + 'static>(
         &mut self,
         workflow: &'static str,
@@ -130,7 +133,8 @@ impl Pending {
     #[doc(hidden)]
     pub fn __add(&mut self, part: Part, [name, argument]: [&'static str; 2], change: Change) {
         let (layout, of) = self.step;
-        self.all.push(Conversion { layout, of, part, name, argument, change });
+        let in_parents = part == Part::Result;
+        self.all.push(Conversion { layout, of, part, name, argument, in_parents, change });
     }
 
     pub(super) fn of(declare: Declare) -> Self {
@@ -152,14 +156,42 @@ fn typed<A: Data + 'static, B: Data + 'static>(up: fn(A) -> B, down: fn(B) -> A)
     })
 }
 
-/// One type's step in one direction.
+/// The steps to one layout, in one direction, for the values of one type.
 #[derive(Clone, Copy)]
 pub(super) struct Pass<'a> {
+    /// Those of all types. There is at least one.
     conversions: &'a [Conversion],
-    is_up: bool,
+    of: &'a str,
+    pub(super) is_up: bool,
+}
+
+impl Conversion {
+    /// Whether it converts the result of a workflow, whose name begins with that of its added type.
+    fn has_result_of(&self, workflow: &str) -> bool {
+        // A journal shortens long names.
+        self.part == Part::Result
+            && json::shown(&json::qualified(self.of, self.name)) == json::shown(workflow)
+    }
 }
 
 impl Pass<'_> {
+    /// The higher of its two layouts.
+    pub(super) fn layout(self) -> u32 {
+        self.conversions[0].layout
+    }
+
+    pub(super) fn converts_child(self, workflow: &str) -> bool {
+        self.conversions.iter().any(|one| one.has_result_of(workflow))
+    }
+
+    /// The result of a child of any type in the other layout.
+    pub(super) fn child_result(self, workflow: &str, json: &str) -> Result<String, String> {
+        match self.conversions.iter().find(|one| one.has_result_of(workflow)) {
+            Some(one) => Pass { of: one.of, ..self }.value(Part::Result, [one.name, ""], json),
+            None => Ok(json.to_owned()),
+        }
+    }
+
     /// A value in the other layout.
     pub(super) fn value(
         self,
@@ -167,8 +199,9 @@ impl Pass<'_> {
         [name, argument]: [&str; 2],
         json: &str,
     ) -> Result<String, String> {
-        let is_meant =
-            |one: &&Conversion| (one.part, one.name, one.argument) == (part, name, argument);
+        let is_meant = |one: &&Conversion| {
+            (one.of, one.part, one.name, one.argument) == (self.of, part, name, argument)
+        };
         let Some(one) = self.conversions.iter().find(is_meant).filter(|_| json != "null") else {
             return Ok(json.to_owned());
         };
@@ -196,22 +229,28 @@ impl Pass<'_> {
     /// The same for a method's name with its arguments.
     pub(super) fn call(self, command: &[u8]) -> Result<Vec<u8>, String> {
         let (method, arguments) = split(command);
-        match self.conversions.iter().find(|one| one.name.as_bytes() == method) {
+        match self.conversions.iter().find(|one| one.of == self.of && one.name.as_bytes() == method)
+        {
             Some(one) => Ok([method, b" ", &self.arguments(one.name, arguments)?].concat()),
             None => Ok(command.to_vec()),
         }
     }
 }
 
-/// Runs a type's step on a row, if that holds work under way.
+/// Runs the steps to a layout on a row, if that holds work under way. A type without a step may await another's runs.
 pub fn convert_pending(
     row: Row<'_>,
-    (layout, of): (u32, &str),
+    layout: u32,
     is_up: bool,
     declare: Option<Declare>,
 ) -> Result<Option<Vec<u8>>, Failure> {
     let Some(declare) = declare else { return Ok(None) };
-    let page = workflow::SignalPage::of(of, row.key, row.value);
+    let (of, page) = match (workflow::ValuePage::of(row.key, row.value), rows::type_of(row.key)) {
+        (Some((of, page)), _) => (of, Some(page)),
+        (None, Some(of)) => (of, None),
+        (None, None) => return Ok(None),
+    };
+    let of = &*of;
     let (object, table, _) = rows::split(of, row.key).unwrap_or_default();
     let convert: &dyn Fn(Pass<'_>, &[u8]) -> _ = match (&*table, &page) {
         (_, Some(page)) => &|pass, row| page.convert(pass, row),
@@ -222,14 +261,15 @@ pub fn convert_pending(
     };
     let mut conversions = Pending::of(declare).all;
     conversions.retain(|one| {
-        (one.layout, one.of) == (layout, of)
+        one.layout == layout
+            && (one.of == of || one.part == Part::Result)
             && !matches!(one.part, Part::Unchanged | Part::UnchangedResult)
     });
     if conversions.is_empty() {
         return Ok(None);
     }
     let value =
-        convert(Pass { conversions: &conversions, is_up }, row.value).map_err(|problem| {
+        convert(Pass { conversions: &conversions, of, is_up }, row.value).map_err(|problem| {
             let noun = if of.is_empty() { "key" } else { of };
             let owner = match page {
                 Some(_) => "a long run".to_owned(),

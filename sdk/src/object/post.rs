@@ -7,9 +7,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::callback::{self, Token};
+use super::cause::{self, Cause};
 use super::pending::{Pass, wire};
 use super::rows::{self, Address};
-use super::{Error, ErrorKind, Methods, call, cause, json, machine::key_text};
+use super::{Error, ErrorKind, Methods, call, json, machine::key_text};
 use crate::mail::{Destination, Message};
 use crate::timers::Scope;
 use crate::{Context, Failure, http};
@@ -38,16 +39,11 @@ pub fn post(post: Post<'_>) -> Result<(), Failure> {
     let post = Post { payload: &wire::outgoing(post.to, post.payload), ..post };
     call::with(|call| {
         if post.reply.is_some() || post.time_ms.is_some() {
-            call.note_write();
+            call.require_alive();
         }
         match post.time_ms {
             Some(time_ms) => schedule(call.writer(), call.object, post, time_ms),
-            None => send(
-                call.writer(),
-                call.object,
-                post,
-                cause::running().as_ref().map_or(&[], |it| it),
-            ),
+            None => send(call.writer(), call.object, post),
         }
     })
 }
@@ -80,12 +76,13 @@ pub fn fail(failure: Failure) {
 fn with_message(
     context: &Context<'_>,
     object: Address<'_>,
-    post: Post<'_>,
+    (post, cause): (Post<'_>, Option<Cause>),
     work: impl FnOnce(Message<'_>) -> Result<(), Failure>,
 ) -> Result<Option<crate::Buffer>, Failure> {
     let message = Message::new(post.to, post.key, post.payload).with_sender(object.key.as_bytes());
     let Some(reply) = post.reply else { return work(message).map(|()| None) };
-    let id = callback::new_id(context);
+    // The handler has the message's cause, so the callback needs another.
+    let id = cause.map_or_else(|| Cause::draw(context), |cause| cause.derive(0, u64::MAX)).hex();
     let is_http = matches!(post.to, Destination::Endpoint(_));
     let row = object.row(rows::CALLBACKS, &id)?;
     rows::check_value(reply)?;
@@ -93,13 +90,17 @@ fn with_message(
     Ok(Some(row))
 }
 
-fn send(
-    context: &Context<'_>,
-    object: Address<'_>,
-    post: Post<'_>,
-    cause: &[u8],
-) -> Result<(), Failure> {
-    let row = with_message(context, object, post, |message| context.send_for(cause, message))?;
+fn send(context: &Context<'_>, object: Address<'_>, post: Post<'_>) -> Result<(), Failure> {
+    let cause = cause::derive(context, &cause::texts(post.to, post.key, post.payload));
+    let row = with_message(context, object, (post, cause), |message| match (post.to, cause) {
+        (Destination::Own, Some(Cause(cause))) => {
+            let payload = &cause::stamp(message, &cause);
+            context.send_for(&cause, Message { payload, ..message })
+        }
+        (Destination::Endpoint(_), Some(Cause(cause))) => context.send_for(&cause, message),
+        // Another keyspace would not answer a repeat, so only timers and delays give it a cause.
+        _ => context.send_for(&cause::stored(), message),
+    })?;
     if let Some((row, reply)) = row.zip(post.reply) {
         context.put(&row, reply);
     }
@@ -173,7 +174,9 @@ fn schedule(
     post: Post<'_>,
     time_ms: u64,
 ) -> Result<(), Failure> {
-    with_message(context, object, post, |message| message.check())?;
+    let [to, key, content] = cause::texts(post.to, post.key, post.payload);
+    let cause = cause::derive_or_draw(context, &[b"delay", to, key, content]);
+    with_message(context, object, (post, Some(cause)), |message| message.check())?;
     let delayed = Delayed {
         to: post.to.into(),
         key: Bytes::new(post.key),
@@ -186,8 +189,7 @@ fn schedule(
     // Timers of one time fire in the order of their names.
     let (index, position, ordinal) =
         (context.log_index(), context.position(), context.next_generator());
-    let unique = &callback::new_id(context)[..16];
-    let name = format!("{TIMER_PREFIX}{index:016x}{position:06x}{ordinal:06x}{unique}");
+    let name = format!("{TIMER_PREFIX}{index:016x}{position:06x}{ordinal:06x}{}", cause.hex());
     let row = object.row(rows::CALLS, &name)?;
     object.scope.set(context, &name, time_ms)?;
     context.put(&row, &command);
@@ -247,9 +249,11 @@ pub(super) fn send_delayed<O: Methods>(
                 &Token { of: scope.name, is_http: false, id: "" }.encode(),
             )?;
         }
-        // The name has random digits.
         reply => {
-            send(context, object, Post { to, key, payload, reply, time_ms: None }, name.as_bytes())?
+            // The name from an older SDK has random digits too.
+            let cause = Cause::from_hex(name);
+            let _acting = cause::act(cause, cause.as_ref().map_or(name.as_bytes(), |it| &it.0));
+            send(context, object, Post { to, key, payload, reply, time_ms: None })?;
         }
     }
     Ok(true)

@@ -100,6 +100,14 @@ pub(super) fn owner<'k>(of: &str, stored: &'k [u8]) -> Option<&'k [u8]> {
     strip_prefix(FIELDS, of, stored)
 }
 
+/// The added type of a row of any table, or empty.
+pub(super) fn type_of(stored: &[u8]) -> Option<String> {
+    match stored.split_first()? {
+        (first, mut rest) if *first == TABLES[1] => String::decode_key(&mut rest),
+        (first, _) => (*first == TABLES[0]).then(String::new),
+    }
+}
+
 /// The object and the table of a stored key of this type, and its key within the table.
 pub(super) fn split<'k>(of: &str, stored: &'k [u8]) -> Option<(String, String, &'k [u8])> {
     let mut rest = strip_prefix(TABLES, of, stored)?;

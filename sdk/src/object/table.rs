@@ -1,6 +1,7 @@
 //! Tables: the parts of an object that are read and written row by row.
 
 use std::borrow::Borrow;
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::marker::PhantomData;
 use std::ops::{Bound, Deref, DerefMut, RangeBounds};
@@ -17,17 +18,19 @@ const PAGE_BYTES: usize = 64 * 1024;
 
 /// A sorted map in an object. A call pays only for the rows that it touches.
 ///
-/// Keys are strings, integers, `bool`, `Uuid`, `DateTime<Utc>`, or tuples of those. Values are stored as JSON.
+/// Keys are strings, integers, `bool`, `Uuid`, times, dates, decimals, or tuples of those. Values are stored as JSON.
 /// If a row cannot be read or written, the function returns nothing, and the call fails when its method ends.
 /// A [`TableIndex`](super::TableIndex) gives its rows in another order.
 pub struct Table<K, V> {
     pub(super) name: &'static str,
+    /// Whether the next `insert` gets a copy of its row.
+    takes_back: Cell<bool>,
     types: PhantomData<*const (K, V)>,
 }
 
 impl<K: Key, V: Data> Table<K, V> {
     pub(super) const fn new(name: &'static str) -> Self {
-        Self { name, types: PhantomData }
+        Self { name, takes_back: Cell::new(false), types: PhantomData }
     }
 
     /// A copy of the value of `key`, if it has one. [`edit`](Self::edit) changes the stored one.
@@ -46,17 +49,18 @@ impl<K: Key, V: Data> Table<K, V> {
         self.at(key, |call, key| Ok(call.reader.contains(key))) == Some(true)
     }
 
-    /// Sets `key` to `value`. The members that only another version knows stay, until the row is removed.
+    /// Sets `key` to `value`. The members that only another version knows stay only if `#[methods]` sees that the
+    /// value was read from this row. [`edit`](Self::edit) always keeps them.
     pub fn insert<Q: KeyBytes + ?Sized>(&mut self, key: &Q, value: V)
     where
         K: Borrow<Q>,
     {
-        let mut encoded = Buffer::new();
+        let (mut encoded, is_copy) = (Buffer::new(), self.takes_back.take());
         key.encode_key(&mut encoded);
         self.at(key, |call, key| {
             // A slice is encoded differently from the array that it is borrowed from.
             read_key::<K>(self.name, &encoded)?;
-            write(call, self.name, key, &value)
+            write(call, self.name, key, &value, is_copy)
         });
     }
 
@@ -146,8 +150,9 @@ impl<K: Key, V: Data> Table<K, V> {
     }
 
     #[doc(hidden)]
-    #[deprecated = "this edit is lost, since it changes a copy of the row: use `edit(&key)`, or `insert` the copy"]
-    pub fn __edit_of_a_copy(&self) {}
+    pub fn __takes_back_a_row(&self) {
+        self.takes_back.set(true);
+    }
 
     fn at<R>(
         &self,
@@ -171,43 +176,32 @@ pub(super) fn read_key<K: Key>(table: &str, mut bytes: &[u8]) -> Result<K, Failu
     })
 }
 
+/// A copy of the stored row keeps its unknown members.
 fn write<V: Data>(
     call: &call::Running<'_, '_>,
     table: &str,
     key: &[u8],
     value: &V,
+    is_copy: bool,
 ) -> Result<(), Failure> {
     let mut bytes = Buffer::new();
     json::write_stored(&mut bytes, table, value)?;
-    Type::with::<V, _>(|of| put(call, table, key, &bytes, of))
+    let stored = (is_copy && bytes.contains(&b'{')).then(|| call.reader.get(key)).flatten();
+    let merged =
+        stored.and_then(|stored| Type::with::<V, _>(|of| of.keep_unknown(&stored, &bytes)));
+    put(call, table, key, merged.as_ref().map_or(&bytes[..], String::as_bytes))
 }
 
-/// Stores a row with the unknown members of the one that it replaces.
 pub(super) fn put(
     call: &call::Running<'_, '_>,
     table: &str,
     key: &[u8],
     value: &[u8],
-    of: Type<'_>,
 ) -> Result<(), Failure> {
-    call.note_write();
-    let stored = value.contains(&b'{').then(|| call.reader.get(key)).flatten();
-    let merged = stored.and_then(|stored| of.keep_unknown(&stored, value));
-    let value = merged.as_ref().map_or(value, String::as_bytes);
+    call.require_alive();
     index::before_write(call, table, key, Some(value))?;
     rows::put(call.writer(), key, value)
 }
-
-/// The warnings of `#[methods]`.
-pub trait LostEdit {
-    /// Does not warn, since the field is no table.
-    fn __edit_of_a_copy(&self) {}
-    /// Warns.
-    #[deprecated = "this edit is lost: `cx.delete()` deletes the object when the method ends"]
-    fn __edit_after_delete(&self) {}
-}
-
-impl<T> LostEdit for T {}
 
 /// A row that is being changed: see [`Table::edit`].
 pub struct Edit<'t, V: Data> {
@@ -228,15 +222,18 @@ impl<V: Data> Deref for Edit<'_, V> {
 
 impl<V: Data> DerefMut for Edit<'_, V> {
     fn deref_mut(&mut self) -> &mut V {
-        self.is_changed = true;
+        if !std::mem::replace(&mut self.is_changed, true) {
+            call::with(|call| call.require_alive());
+        }
         &mut self.value
     }
 }
 
 impl<V: Data> Drop for Edit<'_, V> {
     fn drop(&mut self) {
-        if self.is_changed {
-            call::with(|call| call.check(write(call, self.name, &self.key, &self.value)));
+        // A guard may outlive a later `cx.delete()`.
+        if self.is_changed && !call::with(|call| call.is_deleted.get()) {
+            call::with(|call| call.check(write(call, self.name, &self.key, &self.value, true)));
         }
     }
 }
@@ -344,19 +341,5 @@ impl Key for uuid::Uuid {
 
     fn decode_key(bytes: &mut &[u8]) -> Option<Self> {
         Key::decode_key(bytes).map(Self::from_bytes)
-    }
-}
-
-impl KeyBytes for chrono::DateTime<chrono::Utc> {
-    fn encode_key(&self, bytes: &mut Vec<u8>) {
-        (self.timestamp(), self.timestamp_subsec_nanos()).encode_key(bytes);
-    }
-}
-
-impl Key for chrono::DateTime<chrono::Utc> {
-    type First = Self;
-
-    fn decode_key(bytes: &mut &[u8]) -> Option<Self> {
-        Key::decode_key(bytes).and_then(|(seconds, nanos)| Self::from_timestamp(seconds, nanos))
     }
 }

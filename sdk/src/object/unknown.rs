@@ -1,35 +1,52 @@
 //! Keeps the members of a stored value that this version's type does not have.
 //!
 //! A member is unknown if it is lost when the stored JSON is read as the type and written again. It stays
-//! as long as the JSON object around it does.
+//! as long as the JSON object around it does, and not in a row or field that is replaced. `#[methods]` finds those.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::value::RawValue;
 
+use super::call;
 use super::json::{self, Members};
 use super::machine::Data;
 
 /// A value that no type is likely to accept.
 const NONSENSE: &str = r#"[[],{},0,""]"#;
 
+/// For `#[methods]`: notes that the running call has given a field a value that is not made from its old one.
+pub fn replaced<T>(field: &T) {
+    call::try_with(|call| call.replaced.borrow_mut().insert(std::ptr::from_ref(field).addr()));
+}
+
+pub(super) fn is_replaced<T>(field: &T) -> bool {
+    let address = std::ptr::from_ref(field).addr();
+    call::try_with(|call| call.replaced.borrow().contains(&address)) == Some(true)
+}
+
+/// For `#[methods]`, which cannot tell a [`Table`](super::Table) from a map.
+pub trait NoTable {
+    /// Does nothing.
+    fn __takes_back_a_row(&self) {}
+}
+
+impl<T> NoTable for T {}
+
 /// The type of a value.
 #[derive(Clone, Copy)]
-pub struct Type<'a> {
+pub(super) struct Type<'a> {
     /// Reads JSON as the type, and writes it again.
-    pub rewrite: &'a dyn Fn(&str) -> Option<String>,
-    /// Whether it may read members that it does not write, as with serde's `alias`.
-    pub may_hide_members: bool,
+    rewrite: &'a dyn Fn(&str) -> Option<String>,
 }
 
 impl Type<'_> {
     pub(super) fn with<T: Data, R>(work: impl FnOnce(Type<'_>) -> R) -> R {
         let rewrite = |text: &str| json::text(&serde_json::from_str::<T>(text).ok()?);
-        work(Type { rewrite: &rewrite, may_hide_members: true })
+        work(Type { rewrite: &rewrite })
     }
 
     /// `new` with the unknown members of `stored`, if there are any.
-    pub fn keep_unknown(self, stored: &[u8], new: &[u8]) -> Option<String> {
+    pub(super) fn keep_unknown(self, stored: &[u8], new: &[u8]) -> Option<String> {
         if !new.contains(&b'{') || is_appended(stored, new) || outline(stored).eq(outline(new)) {
             return None;
         }
@@ -53,10 +70,11 @@ impl Type<'_> {
             // A type may normalise the values that it reads.
             is_read(new) || (self.rewrite)(new).is_some_and(|normal| is_read(&normal))
         };
+        // A type may read members that it does not write, as with serde's `alias`.
         let is_ignored = |(text, names): &(String, BTreeSet<String>)| {
             !names.is_empty()
                 && reads_as_new(text)
-                && (!self.may_hide_members || reads_as_new(&merged(Some(names), Some(NONSENSE)).0))
+                && reads_as_new(&merged(Some(names), Some(NONSENSE)).0)
         };
         let all = merged(None, None);
         if is_ignored(&all) {

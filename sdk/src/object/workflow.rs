@@ -37,20 +37,29 @@
 //! The function can be replayed from its start at any time, so it must depend only on its arguments and on
 //! [`Workflow`]. `docs/workflows.md` is the manual.
 
+mod branches;
+pub(super) mod bugs;
+mod cancellation;
 mod children;
 mod choice;
 mod commit;
 mod convert;
 mod decision;
+mod earlier;
 mod entry;
 mod executor;
 mod futures;
 mod handle;
+mod holds;
 mod journal;
+mod keys;
 mod listing;
 pub(super) mod moment;
+mod names;
 mod pages;
+mod races;
 mod replay;
+pub(super) mod resume;
 pub(crate) mod runs;
 mod steps;
 pub(crate) mod store;
@@ -60,10 +69,11 @@ pub(crate) mod turns;
 use std::cell::Cell;
 
 pub(super) use self::children::on_message;
-pub(super) use self::convert::{SignalPage, convert_journal};
+pub(super) use self::convert::{ValuePage, convert_journal};
 pub use self::futures::{Step, StepError, Winner, all, race};
 pub use self::handle::Workflow;
 pub use self::journal::Status;
+pub(super) use self::keys::note_drawn;
 pub use self::listing::Run;
 pub(super) use self::listing::{list, show, summary};
 pub(super) use self::replay::repeats_a_step;
@@ -75,55 +85,53 @@ pub(super) use self::runs::{
 pub(super) use self::store::check_timer;
 
 thread_local! {
-    /// Those of the running plugin.
-    pub(super) static RULES: Cell<Rules> = const { Cell::new(Rules::NONE) };
+    /// That of the running plugin.
+    pub(super) static SOURCE: Cell<SourceHash> = const { Cell::new(SourceHash::NONE) };
 }
 
-/// What a plugin's workflows are subject to.
+/// Tells the code of a plugin's workflows from that of other versions.
 #[doc(hidden)]
 #[derive(Clone, Copy)]
-#[non_exhaustive]
-pub struct Rules {
-    /// Whether it has `workflows: 2`.
-    pub is_second: bool,
-    /// Tells its code from that of other versions.
-    pub code: u32,
-}
+pub struct SourceHash(pub(super) u32);
 
-impl Rules {
-    /// Those of a plugin without workflows.
-    pub const NONE: Self = Self { is_second: false, code: 0 };
+impl SourceHash {
+    /// That of a plugin without workflows.
+    pub const NONE: Self = Self(0);
 
-    /// Adds those of another type, or a hash of the source.
+    /// Adds a hash of more source.
     #[must_use]
-    pub const fn with(self, is_second: bool, mut source: &[u8]) -> Self {
-        let mut code = self.code;
+    pub const fn with(self, mut source: &[u8]) -> Self {
+        let mut code = self.0;
         while let [byte, rest @ ..] = source {
             (code, source) = ((code ^ *byte as u32).wrapping_mul(0x0100_0193), rest);
         }
         // A step of an older SDK has the code 0.
-        Self { is_second: self.is_second | is_second, code: code | 1 }
+        Self(code | 1)
     }
 }
 
-fn rules() -> Rules {
-    RULES.get()
+fn source_hash() -> u32 {
+    SOURCE.get().0
 }
 
 /// The functions by which a language runs workflows.
 #[doc(hidden)]
 pub mod __private {
-    pub use super::Rules;
+    pub use super::SourceHash;
+    pub use super::branches::{Branch, Guard};
+    pub use super::cancellation::{
+        Shield, cancel_step, catch_shield, ignore_cancel, lingers, restart, shield, shield_wait,
+    };
     pub use super::choice::{Listener, Settled, listen, next, release};
     pub use super::decision::End;
-    pub use super::executor::{Guard, Start, arguments, drive, in_method, json};
+    pub use super::executor::{Start, arguments, drive, in_method, json};
     pub use super::handle::{Awaited, Child, HasWorkflows};
     pub use super::listing::{Run, state};
-    pub use super::moment::{fill_random, is_replaying};
+    pub use super::moment::{fill_random, is_bound, is_replaying};
+    pub use super::names::forget;
     pub use super::replay::{blame, bug, fault, mismatch, resumable};
     pub use super::runs::{cancel, signal, start};
     pub use super::steps::{
-        NEVER, Shield, call, cancel_again, child, http, ignore_cancel, last_response, name,
-        patched, shield, sleep, until, wait,
+        NEVER, call, child, http, last_response, name, patched, sleep, until, wait,
     };
 }

@@ -1,24 +1,31 @@
 //! Delivers a test host's messages to its own keys and to mocks, and runs their callbacks.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::{replace, take};
 use std::sync::{Mutex, PoisonError};
 
-use super::{DeadLetter, Sent, TestHost};
-use crate::http::{Request, Response};
+use super::{DeadLetter, Sent, TestHost, endpoints::Endpoint};
+use crate::http::calls::failure_of;
 use crate::mail::{Destination, MAX_ANSWER_LEN, MAX_MESSAGE_LEN, Origin, Outcome, Sender};
 use crate::{Failure, StateMachine, codes};
 
 /// More handlers and callbacks than this in one delivery are taken for an endless exchange.
 const MAX_STEPS: u32 = 200_000;
 
-/// Makes an attempt at a time, and gives `None` if it is to be repeated. The mutex keeps a test host `Sync`.
-type Mock = Mutex<Box<dyn FnMut(&mut Sent, u64) -> Option<Outcome> + Send>>;
-pub(super) type Mocks = BTreeMap<(u32, String), Mock>;
+/// The mutex keeps a test host `Sync`.
+type Mock = Mutex<Box<dyn FnMut(&Sent) -> Result<Vec<u8>, Failure> + Send>>;
+
+#[derive(Default)]
+pub(super) struct Mocks {
+    keyspaces: BTreeMap<String, Mock>,
+    pub(super) endpoints: BTreeMap<String, Endpoint>,
+}
 
 impl<M: StateMachine> TestHost<M> {
     /// Delivers the waiting messages, those that they cause, and their callbacks. A message to a keyspace
     /// or endpoint without a mock keeps waiting, as one without a grant does. A handler runs in its sender's slot.
+    ///
+    /// No time passes. A request that has failed is tried once more, unless its `Retry-After` forbids that.
     ///
     /// # Errors
     /// The failure of the first new dead letter, or of a workflow run that is newly held. The other messages are
@@ -27,48 +34,66 @@ impl<M: StateMachine> TestHost<M> {
     /// # Panics
     /// After 200,000 handlers and callbacks.
     pub fn deliver(&mut self) -> Result<(), Failure> {
+        self.deliver_only(|_| true)
+    }
+
+    /// [Delivers](Self::deliver) only the messages that match, so that a test chooses the order of answers:
+    /// `deliver_only(|sent| sent.key == b"jam")`. As on a node, no message overtakes another between the same keys.
+    pub fn deliver_only(&mut self, matches: impl FnMut(&Sent) -> bool) -> Result<(), Failure> {
+        self.deliver_some(matches, true)
+    }
+
+    /// Delivers what a node would have delivered by now.
+    pub(super) fn deliver_due(&mut self) -> Result<(), Failure> {
+        self.deliver_some(|_| true, false)
+    }
+
+    fn deliver_some(
+        &mut self,
+        mut matches: impl FnMut(&Sent) -> bool,
+        is_hurried: bool,
+    ) -> Result<(), Failure> {
         self.check_no_transaction();
         self.take_turns();
-        let (mut held, mut result, mut steps) = (VecDeque::new(), Ok(()), 0);
+        let (mut steps, mut before) = (0, 0);
+        let mut result = self.try_each(&mut matches, is_hurried, &mut steps);
+        // A step may have recalled a request that was tried before it.
+        while replace(&mut before, steps) < steps {
+            result = result.and(self.try_each(&mut matches, false, &mut steps));
+        }
+        self.outbox.held.take().map_or(result, Err)
+    }
+
+    /// Tries each message once, also those that are sent meanwhile.
+    fn try_each(
+        &mut self,
+        matches: &mut impl FnMut(&Sent) -> bool,
+        is_hurried: bool,
+        steps: &mut u32,
+    ) -> Result<(), Failure> {
+        let (mut held, mut passed_over, mut result) = (VecDeque::new(), BTreeSet::new(), Ok(()));
         while let Some(mut sent) = self.outbox.waiting.pop_front() {
+            let pair = || (sent.to.clone(), sent.from.clone(), sent.key.clone());
+            if !matches(&sent) || (!passed_over.is_empty() && passed_over.contains(&pair())) {
+                passed_over.extend((!matches!(sent.to(), Destination::Endpoint(_))).then(pair));
+                held.push_back(sent);
+                continue;
+            }
             if let Some(outcome) = sent.outcome.clone() {
                 result = result.and(self.settle(sent, outcome));
             } else {
-                sent.outcome = self.attempt(&mut sent);
+                sent.outcome = self.attempt(&mut sent, is_hurried);
                 if sent.outcome.is_none() {
                     held.push_back(sent);
                     continue;
                 }
                 self.outbox.waiting.push_back(sent);
             }
-            steps += 1;
-            assert!(steps <= MAX_STEPS, "the handlers and callbacks keep sending messages");
+            *steps += 1;
+            assert!(*steps <= MAX_STEPS, "the handlers and callbacks keep sending messages");
         }
         self.outbox.waiting = held;
-        self.outbox.held.take().map_or(result, Err)
-    }
-
-    /// Sets the mock of an endpoint. Its requests have an `idempotency-key`. After a status that a node
-    /// retries, each delivery tries once more, within the request's limits.
-    pub fn on_http(
-        &mut self,
-        endpoint: &str,
-        mut mock: impl FnMut(&Request) -> Response + Send + 'static,
-    ) {
-        self.mock(Destination::Endpoint(endpoint), move |sent, now_ms| {
-            match Request::decode(&sent.key, &sent.payload) {
-                Ok(mut request) => {
-                    let mut terms = request.take_terms(sent.place.time_ms);
-                    let key = terms.key.take().unwrap_or_else(|| format!("{:032x}", sent.number));
-                    let ask = || mock(&request.with_header("idempotency-key", key));
-                    sent.attempts.next(&terms, (sent.place.time_ms, now_ms), ask)
-                }
-                Err(problem) => {
-                    let message = format!("invalid_request: {problem}");
-                    Some(Outcome::Refused(Failure::new(codes::OBJECT + 400, message).into()))
-                }
-            }
-        });
+        result
     }
 
     /// Sets the mock of another keyspace. It may pass the message to another test host's
@@ -76,9 +101,9 @@ impl<M: StateMachine> TestHost<M> {
     pub fn on_keyspace(
         &mut self,
         name: &str,
-        mut mock: impl FnMut(&Sent) -> Result<Vec<u8>, Failure> + Send + 'static,
+        mock: impl FnMut(&Sent) -> Result<Vec<u8>, Failure> + Send + 'static,
     ) {
-        self.mock(Destination::Keyspace(name), move |sent, _| Some(of_result(mock(sent), sent)));
+        self.mocks.keyspaces.insert(name.into(), Mutex::new(Box::new(mock)));
     }
 
     /// Applies a command to the [key in use](Self::set_key) as a message from the key `from` of a keyspace,
@@ -115,7 +140,7 @@ impl<M: StateMachine> TestHost<M> {
                     continue;
                 }
                 (message.outcome, message.place.time_ms) = (None, self.time_ms);
-                message.attempts = Default::default();
+                message.call = Default::default();
             }
             self.outbox.push(message);
         }
@@ -154,41 +179,29 @@ impl<M: StateMachine> TestHost<M> {
         result
     }
 
-    fn mock(
-        &mut self,
-        to: Destination<'_>,
-        mock: impl FnMut(&mut Sent, u64) -> Option<Outcome> + Send + 'static,
-    ) {
-        let (kind, name) = to.parts();
-        self.mocks.insert((kind, name.into()), Mutex::new(Box::new(mock)));
-    }
-
-    fn attempt(&mut self, sent: &mut Sent) -> Option<Outcome> {
-        if sent.to() == Destination::Own {
-            let origin = Origin::Message(Sender { keyspace: None, key: sent.from.clone() });
-            let result =
-                self.apply_mail(sent.place.slot, &sent.key, origin.encode(None), &sent.payload);
-            return Some(of_result(result, sent));
-        }
-        #[cfg(feature = "objects")]
-        if let Some(outcome) = self.recalled(sent) {
-            return Some(outcome);
-        }
-        let mock = self.mocks.get_mut(&sent.to)?.get_mut().unwrap_or_else(PoisonError::into_inner);
-        mock(sent, self.time_ms)
+    /// `None` if the message keeps waiting.
+    fn attempt(&mut self, sent: &mut Sent, is_hurried: bool) -> Option<Outcome> {
+        let result = match sent.to() {
+            Destination::Own => {
+                let origin = Origin::Message(Sender { keyspace: None, key: sent.from.clone() });
+                self.apply_mail(sent.place.slot, &sent.key, origin.encode(None), &sent.payload)
+            }
+            Destination::Keyspace(name) => {
+                let mock = self.mocks.keyspaces.get_mut(name)?;
+                mock.get_mut().unwrap_or_else(PoisonError::into_inner)(sent)
+            }
+            Destination::Endpoint(_) => return self.call(sent, is_hurried),
+        };
+        Some(of_result(result, sent))
     }
 
     fn settle(&mut self, mut message: Sent, outcome: Outcome) -> Result<(), Failure> {
-        self.outbox.load(message.place.slot).remove(&message);
         message.outcome = Some(outcome.clone());
-        let result = match outcome {
-            outcome if !message.token.is_empty() => self.call_back(&message, outcome),
-            Outcome::Done(_) => Ok(()),
-            Outcome::Refused(refused) => Err(refused.failure()),
-            Outcome::Unknown(reason) => {
-                Err(Failure::new(codes::OBJECT + 500, format!("outcome_unknown: {reason}")))
-            }
+        let result = match message.token.is_empty() {
+            true => failure_of(&outcome).map_or(Ok(()), Err),
+            false => self.call_back(&message, outcome),
         };
+        self.outbox.load(message.place.slot).remove(&message);
         result.inspect_err(|failure| {
             self.outbox.dead.push(DeadLetter { message, failure: failure.clone() })
         })
@@ -196,7 +209,7 @@ impl<M: StateMachine> TestHost<M> {
 
     pub(super) fn call_back(&mut self, message: &Sent, outcome: Outcome) -> Result<(), Failure> {
         let origin = Origin::Callback { token: message.token.clone(), outcome };
-        let origin = origin.encode(message.attempts.last.as_ref());
+        let origin = origin.encode(message.call.last_response.as_ref());
         let mut run = |command: &[u8]| {
             self.apply_mail(message.place.slot, &message.from, origin.clone(), command)
         };

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{Aborted, Emitted, TestHost, transaction};
+use super::{Aborted, Emitted, Sent, TestHost, transaction};
 use crate::Failure;
 use crate::mail::Destination;
 use crate::object::__private::{Data, Kind, Scope, Writer};
@@ -120,6 +120,11 @@ impl<O: Methods> TestObjects<O> {
     /// [`TestHost::deliver`], with the first new dead letter's error.
     pub fn deliver(&mut self) -> Result {
         Ok(self.0.deliver()?)
+    }
+
+    /// [`TestHost::deliver_only`], with the first new dead letter's error.
+    pub fn deliver_only(&mut self, matches: impl FnMut(&Sent) -> bool) -> Result {
+        Ok(self.0.deliver_only(matches)?)
     }
 
     /// Lets time pass, fires the timers that become due, and delivers messages.
@@ -235,7 +240,7 @@ impl<'a, O: Methods> TestType<'a, O> {
         Ok(())
     }
 
-    /// Has a held run try again now, as an operator does. `false` if it has ended.
+    /// Retries a held run or resumes a failed one, as an operator does. `false` if it is done or cancelled.
     pub fn retry(self, key: &str, name: &str) -> Result<bool> {
         let command =
             format!("$retry{}{} {}", self.dot(), self.scope.name, json!({ "name": name }));

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::attempts::Attempts;
+use super::endpoints::Call;
 use crate::mail::{Destination, Message, Outcome, status};
 use crate::{Failure, Place};
 
@@ -26,7 +26,7 @@ pub struct Sent {
     pub(super) to: (u32, String),
     pub(super) place: Place,
     pub(super) number: u64,
-    pub(super) attempts: Attempts,
+    pub(super) call: Call,
 }
 
 impl Sent {
@@ -43,7 +43,7 @@ impl Sent {
             to: (kind, name.into()),
             place,
             number: 0,
-            attempts: Attempts::default(),
+            call: Call::default(),
         }
     }
 

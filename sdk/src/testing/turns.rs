@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::{Sent, TestHost};
 use crate::mail::{Outcome, Refused};
-use crate::object::workflow::runs::{RECALLED, TURN, Token};
+use crate::object::workflow::runs::{TURN, Token};
 use crate::object::workflow::store::recall_key;
 use crate::object::workflow::turns::{CHECK, DECIDED, ENDS, FAULT, GO_ON, MARK, MORE};
-use crate::{Failure, StateMachine, codes};
+use crate::{StateMachine, codes};
 
 /// More turns than this in a row are taken for an endless loop.
 const MAX_TURNS: u32 = 1_000_000;
@@ -81,14 +81,9 @@ impl<M: StateMachine> TestHost<M> {
         answer
     }
 
-    /// The outcome of a request that its run has stopped.
-    pub(super) fn recalled(&self, sent: &Sent) -> Option<Outcome> {
-        self.slots.get(&sent.place.slot)?.get(&recall_key(&sent.token))?;
-        Some(match sent.attempts.given_up() {
-            Outcome::Refused(_) => {
-                Outcome::Refused(Failure::new(RECALLED, "cancelled: its run was cancelled").into())
-            }
-            unknown => unknown,
-        })
+    /// Whether a request's run has stopped it.
+    pub(super) fn is_recalled(&self, sent: &Sent) -> bool {
+        let rows = self.slots.get(&sent.place.slot);
+        rows.is_some_and(|rows| rows.contains_key(&recall_key(&sent.token)))
     }
 }

@@ -39,7 +39,7 @@ impl<M: StateMachine + Wake> TestHost<M> {
 
     /// Lets `ms` milliseconds pass, and sends the wakes of all slots, each at its time. With 0 it sends
     /// those that are due, which also finishes a [gradual step](crate::Step::gradual).
-    /// It [delivers](Self::deliver) messages first, after each wake, and at the end.
+    /// Meanwhile it [delivers](Self::deliver) messages, and retries requests after the pauses of a node.
     ///
     /// # Errors
     /// The first failure of a wake, or of a new dead letter. All the time passes even so, and a failed wake
@@ -48,7 +48,7 @@ impl<M: StateMachine + Wake> TestHost<M> {
     /// # Panics
     /// After 100,000 wakes at one time.
     pub fn run_for_ms(&mut self, ms: u64) -> Result<(), Failure> {
-        self.pass_time(ms, Self::deliver)
+        self.pass_time(ms, Self::deliver_due)
     }
 
     pub(super) fn pass_time(
@@ -58,8 +58,17 @@ impl<M: StateMachine + Wake> TestHost<M> {
     ) -> Result<(), Failure> {
         let (slot_in_use, end_ms) = (self.slot, self.time_ms.saturating_add(ms));
         let (mut result, mut at_once) = (deliver(self), 0);
-        while let Some((time_ms, slot)) = self.next_wake().filter(|(time_ms, _)| *time_ms <= end_ms)
-        {
+        loop {
+            let wake = self.next_wake().filter(|(time_ms, _)| *time_ms <= end_ms);
+            let until_ms = wake.map_or(end_ms, |(time_ms, _)| time_ms);
+            let is_first =
+                |due_ms: &u64| *due_ms < until_ms || (wake.is_none() && *due_ms == end_ms);
+            if let Some(due_ms) = self.next_call_ms().filter(is_first) {
+                self.time_ms = due_ms;
+                result = result.and(deliver(self));
+                continue;
+            }
+            let Some((time_ms, slot)) = wake else { break };
             at_once = if time_ms > self.time_ms { 0 } else { at_once + 1 };
             assert!(
                 at_once <= MAX_WAKES_AT_ONCE,

@@ -262,6 +262,21 @@ fn too_many_open_scans_are_a_bad_call() {
 }
 
 #[test]
+#[should_panic = "a query has no random numbers"]
+fn a_query_cannot_draw_numbers() {
+    struct Token;
+    impl StateMachine for Token {
+        fn apply(_: &Context<'_>, _: &[u8]) -> Result<Response, Failure> {
+            Ok(Response::empty())
+        }
+        fn query(context: &QueryContext<'_>, _: &[u8]) -> Result<Response, Failure> {
+            Ok(context.random().next_u64().to_string().into())
+        }
+    }
+    let _ = TestHost::<Token>::new().query(b"");
+}
+
+#[test]
 fn each_generator_of_a_command_has_its_own_numbers() {
     struct Dice;
     impl StateMachine for Dice {

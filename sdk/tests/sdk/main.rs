@@ -3,16 +3,23 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod agenda;
+mod agreement;
+mod arguments;
 mod caller;
+mod compiles;
 mod config;
+mod enums;
 mod gradual;
 mod host;
 mod indexes;
 mod layouts;
 mod messages;
+mod money;
 mod objects;
 mod pending;
+mod replaced;
 mod requests;
+mod results;
 mod slips;
 mod state;
 mod storage;
@@ -22,6 +29,5 @@ mod turns;
 mod typed;
 mod types;
 mod unreadable;
-mod warnings;
 mod web;
 mod workflows;

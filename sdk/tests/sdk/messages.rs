@@ -203,7 +203,8 @@ fn an_endpoints_status_decides_the_outcome_and_retries_keep_their_key() -> Resul
         (200, &large, "not kept", 1),
         (402, &large, "status 402", 1),
         (302, "", "unknown", 1),
-        (503, "", "unknown", 2),
+        // The first nine pauses take 51 s, and each later one 30 s.
+        (503, "", "unknown", 2888),
     ] {
         let (mut accounts, (sender, requests)) = (Accounts::new(), mpsc::channel());
         let response = Response::new(status).with_body(body);
@@ -266,13 +267,14 @@ fn a_refusal_after_an_inconclusive_attempt_is_unknown() -> Result {
     for (statuses, note) in [
         ([500, 404], "unknown"),
         ([500, 402], "status 402"),
-        ([503, 404], "status 404"),
+        ([503, 404], "unknown"),
+        ([429, 404], "status 404"),
         ([409, 200], "b"),
         ([409, 409], "status 409"),
     ] {
         let (mut accounts, mut next) = (Accounts::new(), statuses.into_iter());
         accounts.on_http("payments", move |request| {
-            Response::new(next.next().unwrap()).with_body(&*request.body)
+            Response::new(next.next().unwrap_or(statuses[1])).with_body(&*request.body)
         });
         accounts.of::<Bank>().at("b").charge("/charges".into())?;
         accounts.run_for(minutes(1))?;

@@ -39,10 +39,19 @@ impl Shop {
         self.rating = points / votes;
     }
 
-    #[allow(deprecated, reason = "the late write is under test")]
     pub fn close(&mut self, cx: &Cx) {
+        let mut price = self.prices.edit("tea");
+        price.iter_mut().for_each(|price| **price = 0);
         cx.delete();
-        self.prices.insert("late", 1);
+    }
+
+    pub fn close_early(&mut self, cx: &Cx, then: u8) {
+        cx.delete();
+        match then {
+            0 => self.prices.insert("late", 1),
+            1 => self.prices.edit("tea").iter_mut().for_each(|price| **price = 0),
+            _ => cx.timer("late").after(minutes(1)).restock(1),
+        }
     }
 
     pub fn stock(&self) -> u32 {
@@ -167,8 +176,11 @@ fn a_timer_is_moved_by_its_name_and_one_that_fails_does_not_stop_others() {
 fn a_deleted_object_leaves_no_row_and_no_timer_and_its_neighbours_stay() {
     let mut shops = with_tea();
     shops.at("ab").sell("tea".into(), None).unwrap();
+    for then in 0..3 {
+        let error = shops.at("a").close_early(then).unwrap_err();
+        assert!(error.message().contains("a write after `cx.delete()`"), "{error}");
+    }
     shops.at("a").close().unwrap();
-    assert!(shops.logs()[0].1.contains("a write after `cx.delete()`"));
     shops.run_for(hours(1)).unwrap();
     assert_eq!(shops.show("a").unwrap_err().kind(), NotFound);
     assert_eq!(shops.show("ab").unwrap()["tables"]["prices"]["rows"][0]["value"], 7);

@@ -7,7 +7,7 @@ use raft_kv_sdk::object::Outcome;
 use raft_kv_sdk::object::workflow::{StepError, Workflow};
 use raft_kv_sdk::{prelude::*, testing::TestObjects};
 
-#[object]
+#[object(workflows = 2)]
 pub struct Order {
     end: String,
 }
@@ -64,7 +64,7 @@ fn a_request_ends_at_its_limits_with_the_last_response() {
     let status = Response::new;
     for (response, (attempts, deadline), end, made) in [
         (status(200).with_body("\u{feff}9007199254740993"), (1, 60), "done 9007199254740993", 1),
-        (status(503), (3, 60), "refused 503", 3),
+        (status(503), (3, 60), "unknown 503", 3),
         (status(500), (3, 60), "unknown 500", 3),
         (status(429), (99, 25), "refused 429", 3),
         (status(200), (3, 0), "gave_up", 0),
@@ -108,11 +108,11 @@ fn a_workflow_keeps_the_last_response_for_its_replays() {
 
 #[test]
 fn a_forced_cancellation_ends_only_its_own_runs_requests() {
-    let (mut orders, seen) = orders(Response::new(503));
+    let (mut orders, seen) = orders(Response::new(429));
     orders.at("o1").begin().unwrap();
     orders.at("o1").pay(1, 60).unwrap();
     orders.of::<Order>().cancel("o1", "run", true).unwrap();
     orders.deliver().unwrap();
     assert_eq!((seen.lock().unwrap().len(), orders.outbox().len()), (1, 0));
-    assert_eq!(orders.at("o1").end().unwrap(), "refused 503");
+    assert_eq!(orders.at("o1").end().unwrap(), "refused 429");
 }

@@ -19,7 +19,7 @@ fn present<'a, D: serde::Deserializer<'a>>(from: D) -> Result<Option<Option<u8>>
     serde::Deserialize::deserialize(from).map(Some)
 }
 
-#[object(events = Terms, with(Clerk))]
+#[object(events = Terms, with(Clerk), workflows = 2)]
 pub struct Desk {
     cash: i64,
     terms: Terms,
@@ -27,7 +27,6 @@ pub struct Desk {
 }
 
 #[methods]
-#[allow(deprecated)]
 impl Desk {
     pub fn add(&mut self, sum: i64) -> Worded<i64> {
         self.cash += sum;
@@ -113,10 +112,11 @@ const SENT: [&str; 4] = ["event", "keyspace", "body", "result"];
 #[test]
 fn an_error_behind_an_alias_changes_nothing() {
     let mut desks = TestObjects::<Desk>::new();
-    assert_eq!(desks.at("a").solvent(), Ok(Err("too poor".into())));
+    assert_eq!(desks.at("a").solvent(), Err(Error::new(Precondition, "too poor")));
     assert_eq!(desks.at("a").add(10), Ok(Ok(10)));
     assert_eq!(desks.at("a").add(-50), Err(Error::new(Precondition, "too poor")));
     assert!(desks.transact(|tx| Ok((tx.at("a").add(5)?, tx.at("b").add(-5)?))).is_err());
+    assert!(desks.transact(|tx| Ok((tx.at("a").add(5)?, tx.at("b").solvent()?))).is_err());
     assert_eq!(desks.at("a").solvent(), Ok(Ok(10)));
 }
 
@@ -142,7 +142,7 @@ fn a_value_that_json_would_lose_fails_the_call() {
         refused("none", place, "`Some(None)`");
     }
     assert!(desks.at("a").mean().unwrap_err().message().contains("NaN"));
-    assert_eq!(desks.at("a").solvent(), Ok(Err("too poor".into())));
+    assert_eq!(desks.at("a").solvent(), Err(Error::new(Precondition, "too poor")));
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn the_spelling_of_a_type_does_not_matter() {
 
 macro_rules! notes {
     ($name:ident, $note:expr) => {
-        #[object(name = "notes")]
+        #[object(name = "notes", workflows = 2)]
         pub struct $name {}
 
         #[methods]
@@ -247,5 +247,7 @@ fn a_step_that_was_sent_with_a_null_still_replays() {
     let mut notes = notes.switch_to::<rebuilt::Notes>().unwrap();
     notes.deliver().unwrap();
     assert_eq!(notes.of::<rebuilt::Notes>().run("a", "run").unwrap()["status"], "done");
-    assert!(notes.at("b").begin().unwrap_err().message().contains("`Some(None)`"));
+    notes.at("b").begin().unwrap();
+    let error = &notes.of::<rebuilt::Notes>().run("b", "run").unwrap()["error"];
+    assert!(error["name"] == "held" && error.to_string().contains("`Some(None)`"), "{error}");
 }

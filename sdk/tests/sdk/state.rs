@@ -34,8 +34,11 @@ struct Older {
 #[methods]
 impl Older {
     pub fn store(&mut self, order: Order) {
-        self.orders.insert(&0, order.clone());
-        self.last = order;
+        match self.orders.get(&0) {
+            Some(_) => self.orders.edit(&0).unwrap().clone_from(&order),
+            None => self.orders.insert(&0, order.clone()),
+        }
+        self.last.clone_from(&order);
     }
 
     pub fn swap(&mut self) {
@@ -151,8 +154,8 @@ fn each_timer_has_a_wake_of_its_own() {
 fn an_argument_loses_no_digit_or_member_silently() {
     let (mut older, mut newer) = (TestObjects::<Older>::new(), TestObjects::<Newer>::new());
     older.set_key("a");
-    older.apply(br#"store {"order": {"remark": "a", "lines": [], "gitfs": {}}}"#).unwrap();
-    assert!(older.logs()[0].1.contains("ignored: gitfs;"), "{:?}", older.logs());
+    let failure = older.apply(br#"store {"order": {"remark": "a", "lines": [], "gitfs": {}}}"#);
+    assert!(failure.unwrap_err().message.contains("the unknown member \"gitfs\""));
     newer.set_key("a");
     newer.apply(br#"store {"order": [1234567890123456789, 100000000000000000000]}"#).unwrap();
     let failure = newer.apply(br#"store {"order": [123456789012345678901]}"#).unwrap_err();

@@ -11,7 +11,7 @@ pub struct Item {
     size: u32,
 }
 
-#[object]
+#[object(workflows = 2)]
 pub struct Shelf {
     #[object(index(size: u32))]
     items: Table<u32, Item>,

@@ -2,9 +2,12 @@
 
 mod cancels;
 mod children;
+mod cleanup;
 mod held;
 mod long;
 mod programs;
+mod races;
+mod resumes;
 mod signals;
 mod upgrades;
 
@@ -15,7 +18,7 @@ use raft_kv_sdk::object::workflow::{Status, Winner, Workflow, all, race};
 use raft_kv_sdk::{prelude::*, testing::TestObjects};
 use serde_json::{Value, json};
 
-#[object(with(Order))]
+#[object(with(Order), workflows = 2)]
 pub struct Stock {
     #[object(default = 2)]
     left: i64,
@@ -157,13 +160,21 @@ fn a_run_takes_each_step_once_and_is_kept_for_a_week() -> Result {
 }
 
 #[test]
+fn an_early_answer_needs_no_commit_for_its_turn() -> Result {
+    let mut shop = Shop::new();
+    shop.on_keyspace("counts", |_| Ok(b"5".into()));
+    order(&mut shop).count_after(0)?;
+    let before = shop.log_index();
+    shop.deliver()?;
+    assert_eq!((shop.log_index() - before, &run(&mut shop)["result"]), (1, &json!(5)));
+    Ok(())
+}
+
+#[test]
 fn each_kind_of_failure_reaches_the_compensation() -> Result {
-    for (path, error) in [
-        ("/402", "http_error"),
-        ("/302", "outcome_unknown"),
-        ("/..", "invalid_request"),
-        ("/200", "precondition"),
-    ] {
+    for (path, error) in
+        [("/402", "http_error"), ("/302", "outcome_unknown"), ("/200", "precondition")]
+    {
         let mut shop = placed(path);
         shop.run_for(days(3))?;
         assert_eq!(ending(&mut shop), json!(["failed", error, [2, 2]]));
@@ -205,6 +216,8 @@ fn a_cancellation_does_not_cut_a_compensation_short() -> Result {
     let due_ms = run(&mut shop)["steps"][4]["due_ms"].as_u64().unwrap();
     shop.set_time_ms(due_ms);
     shop.wake()?;
+    // The kit takes the run's turn after a command.
+    shop.at("tea").add(0)?;
     assert!(order(&mut shop).stop()?);
     assert_eq!(ending(&mut shop), json!(["failed", "precondition", [2, 2]]));
     Ok(())
@@ -217,7 +230,7 @@ fn force_ends_a_run_without_its_code_and_no_message_can_cancel() -> Result {
     assert!(shop.query(br#"$run.Order {"key":"7","name":"buy/1"}"#).is_err());
     assert_eq!(shop.of::<Order>().cancel("7", "x", true).unwrap_err().name(), "unknown_run");
     shop.of::<Order>().cancel("7", "buy/1", true)?;
-    assert_eq!(ending(&mut shop), json!(["cancelled", "cancelled", [1, 1]]));
+    assert_eq!(ending(&mut shop), json!(["cancelled", "cleanup_interrupted", [1, 1]]));
     assert_eq!(steps(&mut shop), "done done");
     Ok(())
 }
@@ -235,14 +248,12 @@ fn a_deleted_run_leaves_nothing_to_its_successor() -> Result {
 }
 
 #[test]
-fn a_full_outbox_delays_a_step_and_is_no_refusal() -> Result {
+fn a_step_passes_a_full_outbox() -> Result {
     let mut shop = Shop::new();
     shop.at("tea").flood()?;
-    assert_eq!(order(&mut shop).count_after(0).unwrap_err().name(), "outbox_full");
-    order(&mut shop).count_after(1)?;
-    assert!(shop.run_for(seconds(1)).unwrap_err().message().contains("outbox_full"));
+    order(&mut shop).count_after(0)?;
     shop.on_keyspace("counts", |_| Ok(b"5".into()));
-    shop.run_for(minutes(1))?;
+    shop.deliver()?;
     assert_eq!(run(&mut shop)["result"], 5);
     Ok(())
 }

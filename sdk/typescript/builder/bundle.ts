@@ -67,7 +67,6 @@ async function bundleWith(globals: string[], library: string, description: Descr
       define: {
         "process.env.NODE_ENV": '"production"',
         global: "globalThis",
-        RAFTKV_STRICT: String(description.$strict),
       },
       sourcemap: "external",
       sourcesContent: false,

@@ -1,13 +1,17 @@
-/** Finds a `catch` that takes a run's cancellation, which strikes once, and lets the run go on. */
+/** Finds a `catch` that keeps a cancellation from ending its code, and clean-up that nothing waits for. */
 
 import ts from "typescript";
 
-import { type Project, reached, warn } from "./project.js";
-import { isAwait, isPromise, jumpsWithin, runsItself } from "./syntax.js";
+import { type Project, fault, reached, warn } from "./project.js";
+import { isAsync, isAwait, isPromise, jumpsWithin, runsItself, waits } from "./syntax.js";
 
 const SWALLOWS =
-  "this `catch` also takes a cancellation, and the run then goes on: " +
+  "this `catch` also takes a cancellation, and the code then goes on although its steps are rejected: " +
   "begin it with `if (error instanceof Cancelled) throw error`";
+
+const DETACHED =
+  "a cancellation would reject this, since its block waits for nothing: if it is clean-up, write `await` or " +
+  "`void wf.shield(() => …)`, and if it is further work, begin it in a function that returns no promise";
 
 export class Catches {
   /** A `return` in one of `workflows` ends the run. */
@@ -17,6 +21,7 @@ export class Catches {
   ) {}
 
   check(node: ts.Node): void {
+    for (const block of handlersOf(node)) if (!waits(block)) this.checkDetached(block);
     if (ts.isCatchClause(node)) {
       if (runsItself(node.parent.tryBlock).some(isAwait)) this.checkHandler(node, node.block);
     } else if (ts.isCallExpression(node) && ts.isPropertyAccessExpression(node.expression)) {
@@ -28,6 +33,18 @@ export class Catches {
       const { body } = (declaration ?? {}) as Partial<ts.FunctionLikeDeclaration>;
       if (body) this.checkHandler(callback, body);
     }
+  }
+
+  private checkDetached(block: ts.Node): void {
+    const { project } = this;
+    const isStep = (node: ts.Node): boolean =>
+      ts.isCallExpression(node) &&
+      isPromise(project.checker.getTypeAtLocation(node)) &&
+      !/^Promise\s*\./.test(node.expression.getText()) &&
+      !/\.(then|catch|finally)$/.test(node.expression.getText()) &&
+      !["shield", "restart"].some((member) => project.argumentsOf(node, "Workflow", member));
+    const step = runsItself(block).find(isStep);
+    if (step) fault(step, DETACHED);
   }
 
   private checkHandler(place: ts.Node, body: ts.Node): void {
@@ -77,4 +94,15 @@ export class Catches {
       (ts.isBlock(node) && node.statements.some((one) => one.end <= code.pos && ignores(one)));
     return ts.findAncestor(code.parent, shields) !== undefined;
   }
+}
+
+/** The blocks of a `try` statement, or the body of a promise's callback, that run after an error. */
+function handlersOf(node: ts.Node): ts.Node[] {
+  if (ts.isTryStatement(node) && isAsync(ts.findAncestor(node, ts.isFunctionLike)))
+    return [node.catchClause?.block, node.finallyBlock].flatMap((block) => block ?? []);
+  if (!ts.isCallExpression(node) || !ts.isPropertyAccessExpression(node.expression)) return [];
+  const { text } = node.expression.name;
+  const callback = node.arguments[["catch", "then"].indexOf(text === "finally" ? "catch" : text)];
+  if (!callback || !ts.isArrowFunction(callback) || isAsync(callback)) return [];
+  return ts.isBlock(callback.body) || ts.isVoidExpression(callback.body) ? [callback.body] : [];
 }

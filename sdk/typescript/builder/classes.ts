@@ -3,7 +3,7 @@
 import ts from "typescript";
 
 import { TYPE_NAME } from "../src/description.js";
-import { ENTRY, Fault, type Project, fault, isSet, place } from "./project.js";
+import { ENTRY, Fault, type Project, fault } from "./project.js";
 
 /** As in the Rust SDK. */
 const MAX_ADDED_TYPES = 31;
@@ -32,13 +32,6 @@ export function addedClasses(project: Project, main: ObjectClass): ObjectClass[]
   const list = exported?.valueDeclaration;
   if (!list) return [];
   const type = checker.getTypeOfSymbol(exported);
-  // An older project may export `types` for another purpose.
-  if (!project.isStrict && !isSet("types")) {
-    const rule = 'put `"raftkv": { "types": true }` in package.json';
-    const at = place(list.getSourceFile(), list.getStart());
-    console.error(`${at}: warning: the export \`types\` adds no object types: rename it, or ${rule}`);
-    return [];
-  }
   const isFunction = type.getConstructSignatures().length + type.getCallSignatures().length > 0;
   if (!(type.flags & ts.TypeFlags.Object) || isFunction || type.getProperty("forEach"))
     fault(list, `\`types\` lists the classes of added object types by name: write ${EXAMPLE}`);

@@ -13,12 +13,15 @@ import {
 } from "../src/description.js";
 import { Catches } from "./catches.js";
 import { type ObjectClass, addedClasses, constructed, mainClass } from "./classes.js";
+import { withoutNames } from "./enums.js";
 import { indexesOf, tableTypes } from "./indexes.js";
 import { CALLBACK, MessageSurvey } from "./messages.js";
-import { Fault, type Project, fault, isCode, reached, walk } from "./project.js";
+import { Fault, type Project, fault, isCode, reached, setting, walk } from "./project.js";
 import { Races } from "./races.js";
+import { Restarts } from "./restarts.js";
 import { Schemas, isRequired } from "./schemas.js";
 import { Signals } from "./signals.js";
+import { slips } from "./slips.js";
 import { VisitorSurvey } from "./visitors.js";
 import { notListed, unlisted, warnings } from "./warnings.js";
 import { WorkflowSurvey, refuseAsync } from "./workflows.js";
@@ -27,8 +30,8 @@ const KEY_PARTS = ["string", "boolean", "int64", "uint32", "uuid", "date-time"];
 /** The names that the SDK gives its own errors, and that nodes and clients act on. */
 const RESERVED_ERRORS = ["invalid_argument", "unknown_method", "not_a_query"];
 const NO_RULES =
-  'package.json: warning: put "workflows": 2 under "raftkv", so that runs follow the current rules for bugs ' +
-  'and cancellations, or "workflows": 1 to keep the earlier rules';
+  'package.json: error: a project with workflows needs "workflows": 2 under "raftkv"; if its workflows were written ' +
+  'without that, first read "Code for the first rules" in docs/workflows.md';
 
 export class Describer {
   private readonly checker: ts.TypeChecker;
@@ -66,7 +69,7 @@ export class Describer {
     }
     const workflows = classes.flatMap((one) => this.workflows.of(one));
     if (workflows.length === 0) this.workflows.asyncs.forEach((node) => this.attempt(() => refuseAsync(node)));
-    else if (!this.project.rules) console.error(NO_RULES);
+    else if (setting("workflows") !== 2) this.faults.add(NO_RULES);
     for (const file of this.project.files())
       walk(file, (node) => this.attempt(() => this.workflows.checkChild(node, classes)));
     this.messages.isUsed ||= this.workflows.isUsed;
@@ -81,12 +84,11 @@ export class Describer {
       ...(added.length > 0 && { types: added.map((one) => this.objectType(one, (node) => has(one, node))) }),
       ...this.messages.summary(),
       ...(this.workflows.isUsed && { $workflows: true }),
-      ...(this.workflows.isUsed && this.project.rules === 2 && { $rules: 2 }),
       ...(this.visitors.isUsed && { $visitors: true }),
       $defs: this.schemas.definitions,
       $caller: this.hasCaller || this.visitors.hasMarks,
-      $strict: this.project.isStrict,
     };
+    for (const slip of slips(this.project, classes, workflows)) this.faults.add(slip);
     if (this.faults.size > 0) throw new Fault([...this.faults].join("\n"));
     for (const warning of warnings(this.project, classes)) console.error(warning);
     return description;
@@ -131,14 +133,16 @@ export class Describer {
     return this.workflows.isUsed ? { ...description, ...this.workflowsOf(owner) } : description;
   }
 
-  private workflowsOf(owner: ObjectClass): Pick<TypeDescription, "workflows" | "$signals"> {
+  private workflowsOf(owner: ObjectClass): Pick<TypeDescription, "workflows" | "$signals" | "signals"> {
     const { ofMethods, ofWorkflows } = this.workflows.code(owner);
     const signals = new Signals(this.project, this.schemas);
     const races = new Races(this.project, ofWorkflows);
+    const restarts = new Restarts(this.project, ofWorkflows);
     const catches = new Catches(this.project, this.workflows.of(owner));
     for (const node of ofWorkflows) {
       this.attempt(() => races.check(node));
-      if (this.project.rules === 2) catches.check(node);
+      this.attempt(() => catches.check(node));
+      this.attempt(() => restarts.check(node));
       this.attempt(() => this.workflows.checkInWorkflow(node));
       this.attempt(() => signals.noteAwaited(node));
     }
@@ -147,7 +151,7 @@ export class Describer {
       signals.checkSent(node);
     }
     const workflows = this.workflows.of(owner).flatMap((node) => this.attempt(() => this.workflow(node)) ?? []);
-    return workflows.length > 0 ? { workflows, $signals: [...signals.types] } : {};
+    return workflows.length > 0 ? { workflows, $signals: [...signals.types], signals: signals.read() } : {};
   }
 
   private workflow(node: ts.MethodDeclaration): WorkflowDescription {
@@ -231,7 +235,9 @@ export class Describer {
       fault(node, "a table's key is a string, a whole number, a boolean, a Date, or a tuple of two or more of those");
     }
     const indexes = indexesOf(this.project, type, node);
-    description.tables[member.name] = { key: schema, value: this.schemas.of(value, node), ...indexes };
+    const bare = withoutNames(schema);
+    const keys = { key: bare, ...(JSON.stringify(bare) !== JSON.stringify(schema) && { namedKey: schema }) };
+    description.tables[member.name] = { ...keys, value: this.schemas.of(value, node), ...indexes };
   }
 
   /** Whether a method, or one that it overrides or implements, has the tag or is among those `named`. */
@@ -253,7 +259,8 @@ export class Describer {
     const isPublic = !isHidden && !ts.isPrivateIdentifier(node.name);
     const isNamed = this.timers.has(node) || member.getJsDocTags().some((tag) => tag.name === "timer");
     const timer = isNamed || this.isMarked(node, member.name, "timer", this.timers);
-    const isHandler = this.isMarked(node, member.name, "message") && this.messages.acceptsTag(node);
+    const isHandler = this.isMarked(node, member.name, "message");
+    this.messages.isUsed ||= isHandler;
     if (isPublic && !isHandler) this.messages.checkUntagged(node);
     const $answer = this.messages.answer(member, node, this.schemas);
     const marks = this.visitors.marks(node, isPublic && !isHandler);

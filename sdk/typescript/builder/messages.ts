@@ -4,7 +4,7 @@ import ts from "typescript";
 
 import type { Answer, Description } from "../src/description.js";
 import type { ObjectClass } from "./classes.js";
-import { ENTRY, type Project, fault, isSet, place } from "./project.js";
+import { ENTRY, type Project, fault } from "./project.js";
 import type { Schemas } from "./schemas.js";
 
 const MEMBERS = ["to", "keyspace", "http", "sender"];
@@ -47,19 +47,10 @@ export class MessageSurvey {
       fault(node, "this sends nothing: end it with a method's call, as in `cx.to(Stock, key).reserve(1)`");
   }
 
-  /** Whether a method's tag `@message` counts. An older project may use it for another purpose. */
-  acceptsTag(method: ts.Node): boolean {
-    if (this.isUsed || this.project.isStrict || isSet("types")) return (this.isUsed = true);
-    const remedy = 'put `"raftkv": { "types": true }` in package.json';
-    const at = place(method.getSourceFile(), method.getStart());
-    console.error(`${at}: warning: \`@message\` does not hide this method from clients: remove it, or ${remedy}`);
-    return false;
-  }
-
   /** Refuses a public method whose tag the compiler does not see. */
   checkUntagged(method: ts.Node): void {
     const comments = method.getFullText().slice(0, method.getLeadingTriviaWidth());
-    if ((this.isUsed || this.project.isStrict) && /[\s*/.]@messages?\b/i.test(comments))
+    if (/[\s*/.]@messages?\b/i.test(comments))
       fault(method, "clients could call this method: write exactly `/** @message */`, as the last comment above it");
   }
 

@@ -13,9 +13,6 @@ export const LIBRARY = "raftkv-plugin";
 
 /** The names in `web.d.ts`. */
 const WEB_GLOBALS = /\b(URL|URLSearchParams|structuredClone|queueMicrotask)\b/;
-/** The files with the members that the contexts have gained, and an error about those. */
-const LATER_MEMBERS = ["messages/types.ts", "visitors/types.ts", "workflows/types.ts"];
-const ABOUT_LATER_MEMBERS = /Cx\b|\b(sender|to|keyspace|http|user|requireUser|run|start|signal|cancel)['",]/;
 /** The compiler's code for an expected error that is gone, as happens when the library gains a feature. */
 const UNUSED_EXPECTATION = 2578;
 
@@ -54,6 +51,10 @@ export function remedyForModule(name: string): string {
   return NO_NODE;
 }
 
+const NOT_STRICT =
+  'package.json: error: a project needs "raftkv": { "strict": true }; if it was deployed without that, first read ' +
+  '"Code that was not strict" in docs/typescript.md, since its stored sort orders and formats may differ';
+
 const SWITCHES = ["strict", "types", "intl"] as const;
 type Switch = (typeof SWITCHES)[number];
 
@@ -69,40 +70,28 @@ export function setting<Name extends keyof Settings>(name: Name): Settings[Name]
   const isKnown = ([key, value]: [string, unknown]): boolean =>
     key === "slots" || key === "workflows" || (SWITCHES.some((known) => known === key) && typeof value === "boolean");
   if (!json.startsWith("{") || !Object.entries(raftkv as object).every(isKnown)) {
-    const rule =
-      'write { "strict": true } or { "strict": false }, ' +
-      'and optionally "types": true, "intl": true, "workflows": 2 and "slots": 16';
+    const rule = 'write { "strict": true }, and optionally "workflows": 2, "intl": true and "slots": 16';
     throw new Fault(`package.json: error: "raftkv" is ${json}: ${rule}`);
   }
   const { workflows = 1 } = raftkv as { workflows?: unknown };
-  if (workflows !== 1 && workflows !== 2) {
-    const rule = "write 2, or 1 for the earlier rules";
-    throw new Fault(`package.json: error: raftkv.workflows is ${JSON.stringify(workflows)}: ${rule}`);
-  }
+  if (workflows !== 1 && workflows !== 2)
+    throw new Fault(`package.json: error: raftkv.workflows is ${JSON.stringify(workflows)}: write 2`);
   return (raftkv as Settings)[name];
 }
 
 export class Project {
-  readonly isStrict = isSet("strict");
-  /** The rule set of its workflows, if it has chosen one. */
-  readonly rules = setting("workflows");
   readonly program: ts.Program;
   readonly checker: ts.TypeChecker;
 
   /** Throws the compiler's errors. `library` is the folder with the library's sources. */
   static checked(library: string): Project {
+    if (!isSet("strict")) throw new Fault(NOT_STRICT);
     const project = new Project(library);
     const errors = project.errors();
     if (errors.length === 0) return project;
-    const omitted: string[] = [];
     // A project with a polyfill has its own declaration, which conflicts with the library's.
-    if (project.files().some((file) => WEB_GLOBALS.test(file.text))) omitted.push("web.d.ts");
-    const attempts = omitted.length > 0 ? [omitted] : [];
-    // An older project may implement or extend `Cx`, which then had fewer members.
-    if (!project.isStrict && errors.some((error) => ABOUT_LATER_MEMBERS.test(describe(error))))
-      attempts.push(...[[], ...attempts].map((files) => [...files, ...LATER_MEMBERS]));
-    for (const files of attempts) {
-      const plain = new Project(library, files);
+    if (project.files().some((file) => WEB_GLOBALS.test(file.text))) {
+      const plain = new Project(library, ["web.d.ts"]);
       if (plain.errors().length === 0) return plain;
     }
     throw new Fault(errors.map(describe).join("\n"));
@@ -126,7 +115,6 @@ export class Project {
     config?.errors.forEach(stop);
     const paths = { ...config?.options.paths, [LIBRARY]: [path.join(library, "index.ts")] };
     const roots = [path.resolve(ENTRY), path.join(library, "ambient.d.ts")];
-    if (!this.isStrict) roots.push(path.join(library, "../builder/copies.d.ts"));
     const declarations = config?.fileNames.filter((name) => name.endsWith(".d.ts")) ?? [];
     const options = { ...config?.options, paths };
     const host = ts.createCompilerHost(options);
@@ -225,23 +213,9 @@ function describe({ file, start = 0, length = 0, messageText }: ts.Diagnostic): 
   if (message.startsWith("Cannot find name") && remedyForGlobal(word)) remedy = remedyForGlobal(word);
   else if (word === "subtle" && message.includes("randomUUID")) remedy = NO_SUBTLE;
   else if (message.startsWith("Cannot find") && isBuiltin(word)) remedy = remedyForModule(word);
-  const isChange = /read-only property|only permits reading|'never' has no call signatures/.test(message);
-  const hint =
-    isChange && !isSet("strict")
-      ? ' If this is a value of a table, `set` a changed copy, or put `"raftkv": { "strict": true }` in package.json.'
-      : hintForRules(message, source.slice(0, start)) ||
-        hintForWorkflows(message, source) ||
-        hintForMessages(message, source);
+  const hint = hintForWorkflows(message, source) || hintForMessages(message, source);
   const text = remedy ? `${word}: ${remedy}` : message;
   return `${file ? `${place(file, start)}: ` : ""}error: ${text.replace(/$/m, () => hint)}`;
-}
-
-/** `before` is the source up to the error. */
-function hintForRules(error: string, before: string): string {
-  const isNew =
-    /'(onSignal|until|shield|child)' does not exist on type 'Workflow'/.test(error) ||
-    (error.startsWith("Expected 1 arguments, but got 2") && /\.signal(<.*>)?\([^()]*,\s*$/.test(before));
-  return isNew && setting("workflows") !== 2 ? ' This needs `"raftkv": { "workflows": 2 }` in package.json.' : "";
 }
 
 const OWN_OBJECT = "`await wf.to(Class, wf.key).method()`";

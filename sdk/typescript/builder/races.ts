@@ -2,16 +2,19 @@
 
 import ts from "typescript";
 
-import { type Project, fault, reached, warn } from "./project.js";
+import { changedBy } from "./forgotten.js";
+import { type Project, fault, reached, walk } from "./project.js";
 import { isAsync, isPromise } from "./syntax.js";
-import { changedBy } from "./warnings.js";
 
 const REMEDY = "`wf.signal(name, { timeout })`, or `wf.onSignal` with `wf.until`";
 const TAKES = "after losing this race, a function still awaits its signal, and can take a value that nothing reads";
 const DETACHES = "after losing this race, the signal's callback no longer runs, so it never sets";
 const GOES_ON =
-  "a request that loses this race is still sent again, and can take effect later: " +
-  "to give up, write `wf.http(name, { deadline })`";
+  "a request that loses this race can still take effect, after the run has given up on it: " +
+  "await it without a race and with `wf.http(name, { deadline })`, " +
+  "or keep its promise, and after the race call `wf.cancel(promise)` and await the promise";
+const WAITS = ["sleep", "signal", "until"];
+const WITHOUT_EFFECT = ["get", "head"];
 
 /** The steps that an entry of a race waits for. */
 interface Entry {
@@ -29,17 +32,15 @@ export class Races {
   ) {}
 
   check(node: ts.Node): void {
-    if (!ts.isCallExpression(node) || !/^Promise\s*\.(race|any)$/.test(node.expression.getText())) return;
+    if (!isRace(node)) return;
     const entries = node.arguments.flatMap((list) => this.elements(list)).map((one) => this.entry(one));
-    const isTimeout = (entry: Entry): boolean => this.has(entry, "sleep") && this.requests(entry).length === 0;
-    if (entries.some(isTimeout)) {
-      for (const entry of entries.filter((one) => this.isAbandoned(one))) warn(entry.node, GOES_ON);
-    }
+    const isWait = (entry: Entry): boolean =>
+      WAITS.some((member) => this.has(entry, member)) && this.requests(entry).length === 0;
+    const abandoned = entries.some(isWait) && entries.find((one) => this.hasEffect(one) && !this.isAwaited(one, node));
+    if (abandoned) fault(abandoned.node, GOES_ON);
     for (const entry of entries) {
       const problem = this.lostSignal(entry);
-      if (!problem) continue;
-      if (this.project.rules === 2) fault(entry.node, `${problem}: write ${REMEDY}`);
-      warn(entry.node, `${problem}: put "workflows": 2 under "raftkv" in package.json, and write ${REMEDY}`);
+      if (problem) fault(entry.node, `${problem}: write ${REMEDY}`);
     }
   }
 
@@ -64,19 +65,36 @@ export class Races {
       });
   }
 
-  /** Whether an entry has a request without a deadline, whose outcome the code awaits nowhere else. */
-  private isAbandoned(entry: Entry): boolean {
-    const symbol = ts.isIdentifier(entry.node) && this.project.symbolAt(entry.node);
-    const awaitsAgain = (node: ts.Node): boolean =>
-      (ts.isAwaitExpression(node) || ts.isReturnStatement(node)) &&
-      node.expression !== undefined &&
-      this.project.symbolAt(node.expression) === symbol;
-    const follows = (target: ts.Node): boolean => ts.isVariableDeclaration(target) || ts.isFunctionLike(target);
-    const hasDeadline = (request: ts.CallExpression): boolean =>
-      reached(this.project, [request.expression], follows).some(
-        (node) => ts.isObjectLiteralElement(node) && node.name?.getText() === "deadline",
-      );
-    return !this.requests(entry).every(hasDeadline) && !this.code.some(awaitsAgain);
+  /** Whether an entry makes a request that can change something, itself or in a child. */
+  private hasEffect({ steps }: Entry): boolean {
+    const { project } = this;
+    const workflows = steps.flatMap(({ call }) => project.argumentsOf(call, "Workflow", "child")?.slice(1, 2) ?? []);
+    return [...steps.map(({ call }) => call), ...reached(project, workflows)]
+      .map((node) => this.methodOf(node))
+      .some((method) => method !== undefined && !WITHOUT_EFFECT.includes(method));
+  }
+
+  /**
+   * Whether the code after a race awaits the entry's promise before each `return` or `throw`. One that uses the race's
+   * result counts as the entry's win.
+   */
+  private isAwaited({ node }: Entry, race: ts.Node): boolean {
+    const { project } = this;
+    const name = promiseIn(node);
+    const owner = name && ts.findAncestor(project.ownDeclaration(name), ts.isFunctionLike);
+    if (!name || !owner) return false;
+    const uses = (code: ts.Node, variable: ts.Node | undefined): boolean =>
+      variable !== undefined &&
+      within(code).some((one) => ts.isIdentifier(one) && project.symbolAt(one) === project.symbolAt(variable));
+    const later = within(owner).filter((one) => one.pos >= race.end && (precedes(race, one) || precedes(one, race)));
+    const awaits = later
+      .filter((one) => ts.isAwaitExpression(one) || ts.isReturnStatement(one))
+      .filter((one) => uses(one, name) && !within(one).some(isRace));
+    const result = ts.findAncestor(race, ts.isVariableDeclaration)?.name;
+    const exits = later
+      .filter((one) => isExit(one) && !uses(one, name) && !uses(one, result))
+      .filter((exit) => ts.findAncestor(exit, ts.isFunctionLike) === ts.findAncestor(race, ts.isFunctionLike));
+    return awaits.length > 0 && exits.every((exit) => awaits.some((one) => precedes(one, exit)));
   }
 
   private has({ steps }: Entry, member: string): boolean {
@@ -84,10 +102,17 @@ export class Races {
   }
 
   private requests({ steps }: Entry): ts.CallExpression[] {
-    const isRequest = ({ expression }: ts.CallExpression): boolean =>
-      ts.isPropertyAccessExpression(expression) &&
-      this.project.namesMember(expression.name, expression.name.text, ["HttpSteps"]);
-    return steps.map(({ call }) => call).filter(isRequest);
+    return steps.map(({ call }) => call).filter((call) => this.methodOf(call));
+  }
+
+  /** The HTTP method, if a node is a request. */
+  private methodOf(node: ts.Node): string | undefined {
+    if (!ts.isCallExpression(node) || !ts.isPropertyAccessExpression(node.expression)) return undefined;
+    const { name } = node.expression;
+    const isRequest =
+      this.project.namesMember(name, name.text, ["HttpSteps"]) &&
+      isPromise(this.project.checker.getTypeAtLocation(node));
+    return isRequest ? name.text : undefined;
   }
 
   private elements(list: ts.Expression): readonly ts.Node[] {
@@ -142,8 +167,40 @@ export class Races {
   }
 }
 
+function isRace(node: ts.Node): node is ts.CallExpression {
+  return ts.isCallExpression(node) && /^Promise\s*\.(race|any)$/.test(node.expression.getText());
+}
+
+function isExit(node: ts.Node | undefined): boolean {
+  return node !== undefined && (ts.isReturnStatement(node) || ts.isThrowStatement(node));
+}
+
+/** Whether code can run on the way to `exit`, or in a `finally` around it. */
+function precedes(code: ts.Node, exit: ts.Node): boolean {
+  if (code.pos >= exit.end)
+    return ts.findAncestor(exit, (it) => ts.isTryStatement(it) && within(it.finallyBlock).includes(code)) !== undefined;
+  const branch = ts.findAncestor(code, (it) => isExit(ts.isBlock(it) ? it.statements.at(-1) : it));
+  return !branch || branch.end >= exit.end;
+}
+
+/** A node and all its parts, in the order of the source. */
+function within(root: ts.Node | undefined): ts.Node[] {
+  const nodes: ts.Node[] = [];
+  if (root) walk(root, (node) => void nodes.push(node));
+  return nodes;
+}
+
+/** The variable in an entry such as `charge`, `charge.then(…)` or `...charges`. */
+function promiseIn(entry: ts.Node): ts.Identifier | undefined {
+  if (ts.isIdentifier(entry)) return entry;
+  if (ts.isSpreadElement(entry)) return promiseIn(entry.expression);
+  const callee = ts.isCallExpression(entry) ? entry.expression : undefined;
+  const isChain = callee && ts.isPropertyAccessExpression(callee) && /^(then|catch|finally)$/.test(callee.name.text);
+  return isChain ? promiseIn(callee.expression) : undefined;
+}
+
 /** The variables at the start of an assignment's targets, such as `a` in `a.b[c]`. */
-function variablesOf(target: ts.Node): ts.Node[] {
+export function variablesOf(target: ts.Node): ts.Node[] {
   if (ts.isIdentifier(target)) return [target];
   if (ts.isArrayLiteralExpression(target)) return target.elements.flatMap(variablesOf);
   if (ts.isObjectLiteralExpression(target)) return target.properties.flatMap(variablesOf);

@@ -3,6 +3,7 @@
 import ts from "typescript";
 
 import { type Keywords, type Schema, tagOf } from "../src/description.js";
+import { keyTypeOf, namesOf } from "./enums.js";
 import { type Project, fault } from "./project.js";
 
 const { TypeFlags } = ts;
@@ -102,8 +103,11 @@ export class Schemas {
   private unnamed(type: ts.Type, place: ts.Node): Keywords {
     if (type.flags & TypeFlags.Boolean) return { type: "boolean" };
     if (type.isUnion()) return this.union(type.types, place);
-    if (type.isStringLiteral()) return { type: "string", const: type.value };
-    if (type.isNumberLiteral()) return { type: Number.isInteger(type.value) ? "integer" : "number", const: type.value };
+    if (type.isStringLiteral()) return { type: "string", const: type.value, ...namesOf(this.checker, [type]) };
+    if (type.isNumberLiteral()) {
+      const kind = Number.isInteger(type.value) ? "integer" : "number";
+      return { type: kind, const: type.value, ...namesOf(this.checker, [type]) };
+    }
     if (type.flags & TypeFlags.BooleanLiteral) return { type: "boolean", const: type === this.checker.getTrueType() };
     if (type.flags & TypeFlags.StringLike) return { type: "string" };
     if (type.flags & TypeFlags.NumberLike) return { type: "number", format: "double" };
@@ -131,13 +135,14 @@ export class Schemas {
   }
 
   private union(types: ts.Type[], place: ts.Node): Keywords {
-    const strings = types.filter((type) => type.isStringLiteral()).map((type) => type.value);
+    const strings = types.filter((type) => type.isStringLiteral());
+    const values = strings.map((type) => type.value);
     const isBoolean = types.filter((type) => type.flags & TypeFlags.BooleanLiteral).length === 2;
     const others = types.filter(
       (type) => !type.isStringLiteral() && !(isBoolean && type.flags & TypeFlags.BooleanLiteral),
     );
     const alternatives: Keywords[] = [
-      ...(strings.length > 0 ? [{ type: "string", enum: strings }] : []),
+      ...(strings.length > 0 ? [{ type: "string", enum: values, ...namesOf(this.checker, strings) }] : []),
       ...(isBoolean ? [{ type: "boolean" }] : []),
       ...others.map((type) => this.unnamed(type, place)),
     ];
@@ -167,6 +172,7 @@ export class Schemas {
     return {
       type: "object",
       ...(members.length > 0 && { properties, required }),
+      ...namesOf(this.checker, members.map(keyTypeOf)),
       ...((others ?? members.length === 0) && { additionalProperties: others ? this.of(others, place) : true }),
     };
   }

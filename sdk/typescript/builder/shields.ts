@@ -1,6 +1,6 @@
 /**
- * Has the `catch` and `finally` blocks of `async` functions tell the library while they run, so that a cancellation
- * does not reject their calls. It edits the bundle, and so reaches packages too.
+ * Has each `async` function keep its frame of `src/workflows/shields.ts`, which says whether its steps are clean-up.
+ * It edits the bundle, and so reaches packages too.
  *
  * The added code has no `await`, since stored runs depend on the order of microtasks, and no line break.
  */
@@ -8,15 +8,13 @@
 import type { SourceMapSegment } from "@jridgewell/sourcemap-codec";
 import ts from "typescript";
 
+import { announceBugs, isBugSite } from "./bugs.js";
 import { walk } from "./project.js";
-import { isAsync, isAwait, jumpsWithin, runsItself } from "./syntax.js";
+import { isAsync, isAwait, jumpsWithin, runsItself, waits } from "./syntax.js";
 
 export type Origin = "author" | "package" | "library";
 
-type Insert = (position: number, text: string) => void;
-
-const KINDS = { catch: 0, finally: 1 };
-const PASS_ON = " catch (e) { __raftkv.passing(e); throw e; }";
+type Wrap = (start: number, before: string, end: number, after: string) => void;
 
 /** Gives the new code, and moves the columns in `mappings` to match. */
 export function withShields(code: string, mappings: SourceMapSegment[][], origins: Origin[]): string {
@@ -27,19 +25,27 @@ export function withShields(code: string, mappings: SourceMapSegment[][], origin
     return origins[source] ?? "library";
   };
   const insertions: { position: number; text: string }[] = [];
-  const insert: Insert = (position, text) => insertions.push({ position, text });
+  const insert = (position: number, text: string): void => void insertions.push({ position, text });
+  // Of those at one position, the innermost comes first.
+  const endings: typeof insertions = [];
+  const wrap: Wrap = (start, before, position, text) => {
+    insert(start, before);
+    endings.push({ position, text });
+  };
   walk(file, (node) => {
-    if (ts.isTryStatement(node) && isAsync(ts.findAncestor(node, ts.isFunctionLike)) && originOf(node) !== "library") {
-      // A package cannot know whether its caller handles an error.
-      if (originOf(node) === "author" && !isHandledAround(node)) announceErrors(node, insert);
-      if (node.catchClause) shield(node.catchClause.block, KINDS.catch, insert);
-      if (node.finallyBlock) shield(node.finallyBlock, KINDS.finally, insert);
+    // A package cannot know whether its caller handles an error.
+    if (isBugSite(node) && originOf(node) === "author") announceBugs(node, insert);
+    const owner = isPlace(node) ? ts.findAncestor(node, ts.isFunctionLike) : node;
+    if (owner && isAsync(owner) && originOf(owner) !== "library") keepFrame(node, originOf(owner) === "author", wrap);
+    if (isRestart(node) && originOf(node) === "author") {
+      const receiver = (node.expression as ts.PropertyAccessExpression).expression.getText();
+      wrap(node.arguments.pos, `...__raftkv.later(${receiver}, () => [`, node.arguments.end, "])");
     }
     const callback = rejectionCallback(node);
     if (!callback || originOf(node) === "library") return;
-    insert(callback.getStart(), "__raftkv.catching(");
-    insert(callback.end, ")");
+    wrap(callback.getStart(), "__raftkv.catching(", callback.end, ")");
   });
+  insertions.push(...endings.reverse());
   insertions.sort((one, other) => one.position - other.position);
   for (const { position, text } of [...insertions].reverse()) {
     const { line, character } = file.getLineAndCharacterOfPosition(position);
@@ -49,50 +55,81 @@ export function withShields(code: string, mappings: SourceMapSegment[][], origin
   return ends.map((start, place) => code.slice(start, ends[place + 1]) + (insertions[place]?.text ?? "")).join("");
 }
 
-function shield(block: ts.Block, kind: number, insert: Insert): void {
-  if (!runsItself(block).some((node) => isAwait(node) || ts.isCallExpression(node))) return;
-  insert(block.getStart() + 1, ` __raftkv.enter(${String(kind)}); try {`);
-  insert(block.end - 1, `} finally { __raftkv.leave(${String(kind)}); } `);
+/** Whether an `async` function's frame changes at a node, or has to be restored there. */
+function isPlace(node: ts.Node): boolean {
+  return ts.isAwaitExpression(node) || isHandler(node) || (ts.isForOfStatement(node) && !!node.awaitModifier) || isRetry(node);
 }
 
-/** Reports an error that is sure to leave the statement, so that a bug holds the run before anything is undone. */
-function announceErrors(node: ts.TryStatement, insert: Insert): void {
-  const { tryBlock, catchClause: clause, finallyBlock } = node;
-  const last = clause?.block.statements.at(-1);
-  if (clause && last && isRethrow(last, clause)) {
-    const { statements } = clause.block;
-    const rest = statements.slice(statements.findLastIndex((one) => mayLeave(one, clause)) + 1);
-    if (rest[0] && rest.flatMap(runsItself).some(isAwait))
-      insert(rest[0].getStart(), `__raftkv.passing(${last.expression.getText()}); `);
+/** After `wf.restart`, the author's code throws where it would resume. A package must go on serving the handlers. */
+function keepFrame(node: ts.Node, isAuthors: boolean, wrap: Wrap): void {
+  const around = (code: ts.Node, before: string, after: string): void => wrap(code.getStart(), before, code.end, after);
+  const inside = (block: ts.Node, first: string, last = ""): void => wrap(block.getStart() + 1, first, block.end - 1, last);
+  const depth = depthOf(node.parent);
+  const resume = `__raftkv.${isAuthors ? "on" : "at"}(${frame(depth)}`;
+  if (ts.isAwaitExpression(node)) {
+    around(node, `${resume}, `, ")");
+    around(node.expression, ` __raftkv.away(${frame(0)}, `, ")");
+  } else if (ts.isForOfStatement(node)) {
+    const labelled = ts.findAncestor(node, (one) => !ts.isLabeledStatement(one.parent)) ?? node;
+    around(labelled, "try { ", ` } finally { __raftkv.at(${frame(depth)}); }`);
+    around(node.statement, `{ ${resume}); `, " }");
+  } else if (ts.isCallExpression(node)) {
+    around(node, `(__raftkv.at(${frame(depthOf(ts.findAncestor(node, ts.isCatchClause) ?? node))}), `, ")");
+  } else if (ts.isBlock(node)) {
+    const isCatch = ts.isCatchClause(node.parent);
+    inside(node, isCatch ? ` ${resume});` : ` __raftkv.at(${frame(depth)});`);
+    if (!waits(node)) return;
+    const enter = isCatch && !alwaysThrows(node) ? `enterCatch(${String(node.pos)})` : "enter()";
+    const own = frame(depth + 1);
+    inside(node, ` const ${own} = __raftkv.${enter}; try {`, `} finally { __raftkv.leave(${own}); } `);
+  } else {
+    const [{ body }, begin] = [node as ts.FunctionLikeDeclaration, ` const ${frame(0)} = __raftkv.begin();`];
+    if (body && ts.isBlock(body)) inside(body, begin);
+    else if (body) around(body, `{${begin} return (`, "); }");
   }
-  if (finallyBlock && runsItself(finallyBlock).some(isAwait) && !mayLeave(finallyBlock)) {
-    insert(node.getStart(), clause ? "try { try { " : "try { ");
-    insert((clause ?? tryBlock).end, `${clause ? " }" : ""}${PASS_ON} }`);
-  }
 }
 
-function isRethrow(node: ts.Node, clause: ts.CatchClause): node is ts.ThrowStatement {
-  const caught = clause.variableDeclaration?.name.getText();
-  return ts.isThrowStatement(node) && ts.isIdentifier(node.expression) && node.expression.text === caught;
+function frame(depth: number): string {
+  return `__frame${String(depth)}`;
 }
 
-/** Whether code may end its block in another way than with the error that entered it. */
-function mayLeave(code: ts.Node, clause?: ts.CatchClause): boolean {
-  return runsItself(code).some((node) => {
-    if (ts.isThrowStatement(node)) return clause !== undefined && !isRethrow(node, clause);
-    return ts.isBreakOrContinueStatement(node) ? !jumpsWithin(node, code) : ts.isReturnStatement(node);
-  });
+/** The block of a `catch` or a `finally`. */
+function isHandler(node: ts.Node): boolean {
+  if (!ts.isBlock(node)) return false;
+  return ts.isCatchClause(node.parent) || (ts.isTryStatement(node.parent) && node.parent.finallyBlock === node);
 }
 
-/** Whether a `catch` around the statement, in the same function, may take a `TypeError` for good. */
-function isHandledAround(statement: ts.Node): boolean {
-  const found = ts.findAncestor(statement, (node) => {
-    if (ts.isFunctionLike(node)) return "quit";
-    const clause = ts.isTryStatement(node.parent) && node.parent.tryBlock === node && node.parent.catchClause;
-    if (!clause) return false;
-    return !runsItself(clause).some((one) => isRethrow(one, clause)) || /\bTypeError\b/.test(clause.getText());
-  });
-  return found !== undefined;
+/** The blocks of clean-up in its function that a node is, or lies in. */
+function depthOf(node: ts.Node): number {
+  if (ts.isFunctionLike(node) || ts.isSourceFile(node)) return 0;
+  return depthOf(node.parent) + Number(isHandler(node) && waits(node));
+}
+
+/** Whether a `catch` can only be undoing something, and is no retry or fallback. */
+function alwaysThrows(block: ts.Block): boolean {
+  const leaves = (node: ts.Node): boolean =>
+    ts.isBreakOrContinueStatement(node) ? !jumpsWithin(node, block) : ts.isReturnStatement(node);
+  const last = block.statements.at(-1);
+  return last !== undefined && ts.isThrowStatement(last) && !runsItself(block).some(leaves);
+}
+
+/** A function's call of itself in its own `catch`, which is the same work again. */
+function isRetry(node: ts.Node): boolean {
+  if (!ts.isCallExpression(node) || ts.isOptionalChain(node)) return false;
+  const clause = ts.findAncestor(node, (one) => (ts.isFunctionLike(one) ? "quit" : ts.isCatchClause(one)));
+  const owner = clause && ts.findAncestor(clause, ts.isFunctionLike);
+  const name = owner && (owner.name ?? (ts.isVariableDeclaration(owner.parent) ? owner.parent.name : undefined));
+  if (!owner || !name) return false;
+  const receivers = ts.isClassLike(owner.parent) ? ["this.", `${owner.parent.name?.text ?? "this"}.`] : [""];
+  return receivers.some((receiver) => node.expression.getText() === receiver + name.getText());
+}
+
+/** A call that may be `wf.restart`, and whose arguments can be evaluated later. */
+function isRestart(node: ts.Node): node is ts.CallExpression {
+  if (!ts.isCallExpression(node) || node.arguments.length === 0) return false;
+  const pauses = (one: ts.Node): boolean => isAwait(one) || ts.isYieldExpression(one);
+  if (!ts.isPropertyAccessExpression(node.expression) || node.expression.name.text !== "restart") return false;
+  return /^(?!super\b)[\w$#.]+$/.test(node.expression.getText()) && !node.arguments.flatMap(runsItself).some(pauses);
 }
 
 /** The second argument of `then`, unless it is plainly no function. */

@@ -8,6 +8,8 @@ import type { Schemas } from "./schemas.js";
 
 export class Signals {
   readonly types = new Map<string, Schema>();
+  /** The signals whose values some workflow takes. */
+  private readonly valued = new Set<string>();
   private hasComputedName = false;
 
   constructor(
@@ -26,11 +28,17 @@ export class Signals {
       fault(node, "a signal's value is checked by its name: write both out, or use `wf.signal<unknown>(…)`");
     const schema = isUntyped ? true : this.schemas.of(type, node);
     for (const one of names) {
+      if (!(type.flags & ts.TypeFlags.Void)) this.valued.add(one);
       const other = this.types.get(one) ?? true;
       if (other === true) this.types.set(one, schema);
       else if (schema !== true && JSON.stringify(other) !== JSON.stringify(schema))
         fault(node, `the signal "${one}" has another type elsewhere in this class: use one type, or two names`);
     }
+  }
+
+  /** The interface's `signals`. */
+  read(): Record<string, Schema | false> {
+    return Object.fromEntries([...this.types].map(([name, schema]) => [name, this.valued.has(name) && schema]));
   }
 
   /** Warns of a misspelt name, once all workflows have been read. */
@@ -52,8 +60,8 @@ export class Signals {
     if (!result || call.arguments.length === 1) return result;
     // With a timeout the result has `undefined` too, and `true` in place of no value.
     const value = checker.getNonNullableType(result);
-    const isUntyped = value.flags & ts.TypeFlags.BooleanLiteral || result.flags & ts.TypeFlags.Unknown;
-    return isUntyped ? checker.getVoidType() : value;
+    if (result.flags & ts.TypeFlags.Unknown) return result;
+    return value.flags & ts.TypeFlags.BooleanLiteral ? checker.getVoidType() : value;
   }
 
   /** The strings that an expression may be, or none if they are unknown. */

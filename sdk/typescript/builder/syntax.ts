@@ -30,3 +30,11 @@ export function jumpsWithin(jump: ts.BreakOrContinueStatement, code: ts.Node): b
       : ts.isIterationStatement(node, false) || (ts.isSwitchStatement(node) && ts.isBreakStatement(jump));
   return (ts.findAncestor(jump, isTarget)?.pos ?? -1) >= code.pos;
 }
+
+/** Whether a block waits for what it begins, or leaves that to its caller. Only such a block is clean-up. */
+export function waits(block: ts.Node): boolean {
+  const mayBePromise = (node: ts.Node): boolean => ts.isIdentifier(node) || runsItself(node).some(ts.isCallExpression);
+  return runsItself(block).some(
+    (node) => isAwait(node) || (ts.isReturnStatement(node) && !!node.expression && mayBePromise(node.expression)),
+  );
+}

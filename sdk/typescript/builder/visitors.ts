@@ -4,7 +4,7 @@ import ts from "typescript";
 
 import type { MethodDescription } from "../src/description.js";
 import type { ObjectClass } from "./classes.js";
-import { type Project, fault, isSet, place } from "./project.js";
+import { type Project, fault } from "./project.js";
 
 const WEBHOOK = "`/** @webhook */ name(cx: Cx, request: WebhookRequest)`";
 
@@ -21,7 +21,7 @@ export class VisitorSurvey {
     const { project } = this;
     if (project.namesMember(node, "user") || project.namesMember(node, "requireUser")) this.isUsed = true;
     if (ts.isParameter(node) && node.type && this.isRequest(node)) this.isUsed = true;
-    if (!project.isStrict || !(ts.isClassElement(node) || ts.isClassDeclaration(node))) return;
+    if (!(ts.isClassElement(node) || ts.isClassDeclaration(node))) return;
     const isStatic = ts.getCombinedModifierFlags(node) & ts.ModifierFlags.Static;
     if (ts.isMethodDeclaration(node) && !isStatic) return;
     const isOfObject = classes.some(({ declaration }) => declaration === node || declaration === node.parent);
@@ -33,7 +33,7 @@ export class VisitorSurvey {
   marks(node: ts.MethodDeclaration, isCallable: boolean): Marks {
     const comments = node.getFullText().slice(0, node.getLeadingTriviaWidth());
     const written = /[\s*/.]@(web(?:hook)?)s?(?![\w/-])/i.exec(comments)?.[1]?.toLowerCase();
-    if (written === undefined || !this.acceptsTag(node, written)) return {};
+    if (written === undefined) return {};
     const [web, webhook] = [hasTag(node, "web"), hasTag(node, "webhook")];
     if (!web && !webhook) fault(node, `write exactly \`/** @${written} */\`, as the last comment above the method`);
     if (web && webhook) fault(node, "a method is for end users or for a webhook: give each its own");
@@ -48,14 +48,6 @@ export class VisitorSurvey {
 
   private isRequest(parameter: ts.Node): boolean {
     return this.project.is(this.project.checker.getTypeAtLocation(parameter), "WebhookRequest");
-  }
-
-  /** An older project may use the tags for another purpose. */
-  private acceptsTag(method: ts.Node, tag: string): boolean {
-    if (this.isUsed || this.project.isStrict || isSet("types")) return true;
-    const remedy = 'remove it, or put `"raftkv": { "types": true }` in package.json';
-    console.error(`${place(method.getSourceFile(), method.getStart())}: warning: \`@${tag}\` is ignored: ${remedy}`);
-    return false;
   }
 }
 

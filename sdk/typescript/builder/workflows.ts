@@ -3,11 +3,11 @@
 import ts from "typescript";
 
 import type { ObjectClass } from "./classes.js";
-import { ENTRY, type Project, fault, isCode, reached, warn } from "./project.js";
+import { ENTRY, type Project, fault, isCode, reached } from "./project.js";
 import { isPromise } from "./syntax.js";
 
 const WORKFLOW = "`static async name(wf: Workflow, …)`";
-const MEMBERS = ["start", "signal", "cancel", "run"];
+const MEMBERS = ["start", "signal", "cancel", "forget", "run"];
 /** These take a promise for a truth value, or drop it. */
 const NOT_AWAITING = ["forEach", "filter", "find", "findIndex", "some", "every"];
 
@@ -101,7 +101,7 @@ export class WorkflowSurvey {
   private checkCondition(node: ts.Node): void {
     const tested = conditionOf(node);
     if (!tested || !isPromise(this.checker.getTypeAtLocation(tested))) return;
-    (this.project.rules === 2 ? fault : warn)(tested, "a promise is always true: write `await` before this");
+    fault(tested, "a promise is always true: write `await` before this");
   }
 
   private checkStatement(node: ts.Expression): void {

@@ -26,6 +26,10 @@ export interface Keywords {
   "x-raftkv-null-differs"?: true;
   /** For stubs: a `number` holds the integer exactly. */
   "x-raftkv-safe-integer"?: true;
+  /** For a switch: the members of enums among its values, or among its keys. */
+  "x-raftkv-names"?: Record<string, string | number>;
+  /** For a switch: one of those has its number from its place. */
+  "x-raftkv-counted"?: true;
 }
 
 /** Clients cannot call a method of the kind "timer", which handlers, callbacks and webhooks have too. */
@@ -75,11 +79,13 @@ export interface TypeDescription {
   description: string;
   methods: MethodDescription[];
   fields: Record<string, Schema>;
-  tables: Record<string, { key: Schema; value: Schema; indexes?: IndexDescription[] }>;
+  tables: Record<string, { key: Schema; namedKey?: Schema; value: Schema; indexes?: IndexDescription[] }>;
   events: Schema | null;
   workflows?: WorkflowDescription[];
-  /** The types of its workflows' signals. The interface leaves this out. */
+  /** The types that `cx.signal` accepts. The interface leaves this out. */
   $signals?: [name: string, schema: Schema][];
+  /** The types that its workflows read from signals: `false` if they take no value. */
+  signals?: Record<string, Schema | false>;
 }
 
 /** A plugin, with its main type at the top. */
@@ -94,13 +100,9 @@ export interface Description extends TypeDescription {
   /** Whether the bundle needs these parts of the library. The interface leaves them out. */
   $workflows?: true;
   $visitors?: true;
-  /** `raftkv.workflows` of `package.json`, if that is 2 and the plugin uses workflows. The interface leaves this out. */
-  $rules?: 2;
   /** The destinations that the source names literally. */
   endpoints?: string[];
   keyspaces?: string[];
-  /** `raftkv.strict` of `package.json`. The interface leaves this out. */
-  $strict: boolean;
 }
 
 /** The name by which callers know a class of errors. */

@@ -70,10 +70,10 @@ export class NotSent extends Refusal {
 
 /**
  * The code and message of the failure that an exception stands for. None means a fault of the plugin.
- * `listed` has the names in the interface.
+ * `listed` has the names in the interface. `isMessage` tells whether a message has made the call.
  */
-export function failureOf(thrown: unknown, listed: string[]): [string, string] | undefined {
-  const refusal = thrown instanceof Refusal ? thrown : ofValidator(thrown);
+export function failureOf(thrown: unknown, listed: string[], isMessage?: () => boolean): [string, string] | undefined {
+  const refusal = thrown instanceof Refusal ? thrown : ofValidator(thrown, isMessage);
   if (!refusal) return undefined;
   if (refusal instanceof NotSent) return [String(FIRST_CODE + refusal.status), refusal.message];
   // The bundler numbers a class whose name is taken.
@@ -84,7 +84,7 @@ export function failureOf(thrown: unknown, listed: string[]): [string, string] |
 }
 
 /** The error of a validation library such as zod has a list of `issues`. */
-function ofValidator(thrown: unknown): Invalid | undefined {
+function ofValidator(thrown: unknown, isMessage?: () => boolean): Invalid | undefined {
   const issues = (thrown as { issues?: unknown } | null | undefined)?.issues;
   if (!Array.isArray(issues)) return undefined;
   const described = (issues as { message?: unknown; path?: unknown }[]).slice(0, 10).map(({ message, path }) => {
@@ -93,5 +93,6 @@ function ofValidator(thrown: unknown): Invalid | undefined {
       : [];
     return steps.length > 0 ? `${steps.join(".")}: ${String(message)}` : String(message);
   });
-  return new Invalid(described.join("; "));
+  // A workflow is held by this beginning, since its step may have met a wrong schema.
+  return new Invalid((isMessage?.() ? "a schema has rejected a value: " : "") + described.join("; "));
 }

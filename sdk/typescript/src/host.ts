@@ -14,8 +14,6 @@ export interface Declaration {
     workflows: string[];
   }[];
   tables: { of: string; name: string; key: (string | undefined)[]; indexes?: object[] }[];
-  /** Whether the project has `workflows: 2`. */
-  isSecond: boolean;
   code: number | undefined;
   layout: number;
   steps: { layout: number; of: string; gradual: boolean }[];
@@ -33,6 +31,8 @@ interface Host {
   log(level: number, line: string): void;
   /** Logs a warning with the call's key and method. */
   warn(problem: string): void;
+  /** Whether a version of this plugin wrote the call's arguments, as it does for a timer or a message. */
+  isOwnWork(): boolean;
   /** Whether the object was stored before the call. */
   exists(): boolean;
   /** A bit for each source of time or entropy that was used since the last look. */
@@ -61,7 +61,7 @@ interface Host {
   cancelTimer(name: string): boolean;
   due(name: string): number | undefined;
   /** Hands over the next table of the declaration, and gives its place. Keys cross as JSON. */
-  addTable(key: Codec, value: Codec, isStrict: boolean): number;
+  addTable(key: Codec, value: Codec): number;
   get(table: number, key: string): unknown;
   has(table: number, key: string): boolean;
   set(table: number, key: string, value: unknown): void;
@@ -74,7 +74,7 @@ interface Host {
   /** Takes the prototype of those iterators, and adds `next` to it. */
   declareIterators(prototype: object): void;
   endIterator(iterator: unknown): void;
-  storeEdits(table: number, mayStore: () => boolean): void;
+  storeEdits(table: number, check: () => void): void;
   /** Runs the callbacks of promises, and throws what none of them has caught. */
   runJobs(): void;
 }

@@ -7,7 +7,7 @@ export type { HttpCall, HttpOptions, HttpResponse, KvAnswer, Message, OtherKeysp
 export type { Pending } from "./pending.js";
 export type { Options, Step, StoredRow } from "./steps.js";
 export { Table } from "./table.js";
-export type { Copy, Range } from "./table.js";
+export type { Range } from "./table.js";
 export type { User, WebhookRequest } from "./visitors/types.js";
 export { Cancelled, StepRefused, StepUnknown } from "./workflows/errors.js";
 export type { Run, Workflow } from "./workflows/types.js";

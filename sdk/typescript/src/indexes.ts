@@ -1,7 +1,6 @@
 /** Indexes on tables. The Rust SDK keeps them; the builder reads their declarations from the fields' types. */
 
 import { Invalid } from "./errors.js";
-import type { Copy } from "./table.js";
 
 /** The engine counts in 32 bits. */
 const MAX_ROWS = 2 ** 32 - 1;
@@ -66,7 +65,7 @@ export class Index<K, V, M> {
   constructor(private readonly source: Source) {}
 
   /** The greatest rows, from the greatest on. */
-  top(count: number): [K, Copy<V>][] {
+  top(count: number): [K, V][] {
     return this.range({ reverse: true, limit: count });
   }
 
@@ -76,14 +75,14 @@ export class Index<K, V, M> {
   }
 
   /** The rows whose first members have these values. */
-  get(value: Prefix<V, M>, page: Page = {}): [K, Copy<V>][] {
+  get(value: Prefix<V, M>, page: Page = {}): [K, V][] {
     // `undefined` would be no bound at all, while `null` is refused.
     const exact = bound(value ?? null, undefined);
     return this.rows([exact, exact], page);
   }
 
   /** The rows within a range, from the least on. */
-  range(range: Bounds<Prefix<V, M>> & Page = {}): [K, Copy<V>][] {
+  range(range: Bounds<Prefix<V, M>> & Page = {}): [K, V][] {
     return this.rows(bounds(range), range);
   }
 
@@ -92,9 +91,9 @@ export class Index<K, V, M> {
     return this.source.ask({ count: bounds(range) }) as number;
   }
 
-  private rows(bounds: unknown[], { reverse, offset = 0, limit = MAX_ROWS }: Page): [K, Copy<V>][] {
+  private rows(bounds: unknown[], { reverse, offset = 0, limit = MAX_ROWS }: Page): [K, V][] {
     const rows = { bounds, reverse: reverse === true, offset: whole("offset", offset), limit: whole("limit", limit) };
-    return this.source.ask({ rows }) as [K, Copy<V>][];
+    return this.source.ask({ rows }) as [K, V][];
   }
 }
 

@@ -3,7 +3,6 @@
 import { Precondition } from "./errors.js";
 import { host } from "./host.js";
 import { stringify } from "./json.js";
-import { objectTo, project } from "./strict.js";
 
 /** As in `draws.rs` of the engine. */
 const TIME = 1;
@@ -25,11 +24,9 @@ export function guardInitialValues(
   drawn: number,
 ): string[] {
   if (unstored.length === 0) return [];
-  // An object that does not exist may be shown as if it began now.
-  const shiftMs = project.isStrict || host.exists() ? SHIFT_MS : 0;
   const steady = new Map(unstored.map((name) => [name, stringify(object[name])]));
   for (let sample = 1; sample <= (drawn === TIME ? 2 : SAMPLES) && steady.size > 0; sample++) {
-    host.shiftTime(sample * shiftMs);
+    host.shiftTime(sample * SHIFT_MS);
     const other = new type();
     for (const [name, json] of steady) {
       if (other[name] !== object[name] && stringify(other[name]) !== json) steady.delete(name);
@@ -53,5 +50,5 @@ export function guardInitialValues(
 /** Runs after a query that has drawn a random number. */
 export function refuseRandomness(): void {
   const problem = "a query has no random numbers: give the method a first parameter `cx: Cx` to make it a command";
-  objectTo(problem);
+  throw new TypeError(problem);
 }

@@ -14,6 +14,8 @@ import type { Class } from "./object.js";
 export class Messages {
   readonly types = new Map<unknown, TargetType>();
   readonly any: Check;
+  /** Whether a message has made the running call. */
+  readonly isHandling = (): boolean => mail.sender() !== undefined;
 
   /** The main type has the name "". */
   constructor(

@@ -18,7 +18,7 @@ import { guardInitialValues, refuseRandomness } from "./initial.js";
 import { parse, stringify } from "./json.js";
 import type { Messages } from "./messages.js";
 import type { Options } from "./steps.js";
-import { LATE_WRITE, objectTo, warn } from "./strict.js";
+import { LATE_WRITE } from "./strict.js";
 import { type Binding, Table, addTable, requireTable, storeEdits } from "./table.js";
 import type { Visitors } from "./visitors.js";
 import { keepShapes } from "./warm.js";
@@ -53,7 +53,7 @@ export interface Served {
   tablePrototype: object;
   running: typeof running;
   requireTable: typeof requireTable;
-  refusal: typeof refusal;
+  refusal: (thrown: unknown, errors: string[]) => string[];
   snapshot: (field: unknown) => string;
   guard: (object: Instance, unstored: string[], drawn: number) => string[];
   refuseChange: () => void;
@@ -105,8 +105,7 @@ export class ObjectType {
         run,
         cx: method.$context ? cx : undefined,
         input,
-        // A timer that another version has set would be retried for ever, and a callback would fail.
-        parameters: parameters.map(({ name, check }) => parameter(name, check, method.timer || input !== undefined)),
+        parameters: parameters.map(({ name, check }) => parameter(name, check)),
         result: { plan: result.plan, write: (value) => checkedJson(result, value, wrongType("the result")) },
         errors: method.errors.map(({ name }) => name),
       };
@@ -121,13 +120,13 @@ export class ObjectType {
       tablePrototype: Table.prototype,
       running,
       requireTable,
-      refusal,
+      refusal: refusal.bind(undefined, messages?.isHandling),
       snapshot: (value) => stringify([value]),
       guard: guardInitialValues.bind(undefined, type),
       refuseChange: () => requireCommand("change a field"),
       refuseRandomness,
       refuseLateWrite: () => {
-        if (this.snapshot() !== this.deleted) objectTo(LATE_WRITE);
+        if (this.snapshot() !== this.deleted) throw new TypeError(LATE_WRITE);
       },
     });
   }
@@ -141,7 +140,7 @@ export class ObjectType {
   }
 }
 
-function parameter(name: string, check: Check, allowsUnknownMembers: boolean): Codec {
+function parameter(name: string, check: Check): Codec {
   const read = (json?: string): unknown => {
     const unknown: string[] = [];
     let copy: unknown;
@@ -154,40 +153,41 @@ function parameter(name: string, check: Check, allowsUnknownMembers: boolean): C
       if (!(error instanceof SyntaxError || error instanceof RangeError)) throw error;
       throw new InvalidArgument(`the argument "${name}" is nested too deeply`);
     }
-    if (unknown[0] !== undefined) {
-      const problem = `the argument "${name}" has the unknown member ${JSON.stringify(unknown[0].slice(0, 60))}`;
-      if (allowsUnknownMembers) warn(problem);
-      else objectTo(problem, InvalidArgument);
+    // No caller could correct the timer or the message of another version.
+    if (unknown[0] !== undefined && !host.isOwnWork()) {
+      const member = JSON.stringify(unknown[0].slice(0, 60));
+      throw new InvalidArgument(`the argument "${name}" has the unknown member ${member}`);
     }
     return copy;
   };
   return { plan: check.plan, read };
 }
 
-/** It is written as `new_field` in the engine takes it. JSON has no `undefined`, so such a field is not stored. */
+/** JSON has no `undefined`, so such a field is written as an empty text, which is not stored. */
 function field(property: string, schema: Schema, checks: Checks): Field {
   const [what, check] = [`the field ${property}`, checks.of(schema)];
   const tellsUndefinedFromNull = schema === true || schema.$undefined === "also";
-  let unknown: string[] = [];
   return {
     property,
     check,
     plan: check.plan,
-    read: (json) => checkedNoting((unknown = []), check, parse(json), (problem) => unreadable(what, problem)),
+    read: (json) => checkedNoting([], check, parse(json), (problem) => unreadable(what, problem)),
     write(value, startsUndefined) {
       if (value === undefined && tellsUndefinedFromNull) {
         if (startsUndefined) return "";
-        objectTo(`${what} has an initial value, so it can only store \`undefined\` as \`null\`: assign \`null\``);
+        throw new TypeError(
+          `${what} has an initial value, so it can only store \`undefined\` as \`null\`: assign \`null\``,
+        );
       }
-      return (unknown.length > 0 ? "+" : "") + encode(check, value, what);
+      return encode(check, value, what);
     },
   };
 }
 
 /** A failure's code and message. Other exceptions end the call as a panic does, unless stored data was unreadable. */
-function refusal(thrown: unknown, errors: string[]): string[] {
+function refusal(isMessage: (() => boolean) | undefined, thrown: unknown, errors: string[]): string[] {
   abandonJobs();
-  const failure = failureOf(thrown, errors);
+  const failure = failureOf(thrown, errors, isMessage);
   if (!failure && running.unreadable === undefined) throw thrown;
   return failure ?? [];
 }

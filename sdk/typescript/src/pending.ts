@@ -16,7 +16,7 @@ export interface Pending {
   argument(method: string, name: string, up: Change, down: Change): void;
   /** Converts the values of a signal that running workflows have taken, or keep. */
   signal(name: string, up: Change, down: Change): void;
-  /** Converts the results of a workflow's ended runs. A method's result has to keep its meaning. */
+  /** Converts the results of a workflow's ended runs, also in their parents. A method's result has to keep its meaning. */
   result(workflow: string, up: Change, down: Change): void;
   /** Declares that a signal, or the unconverted arguments of a method or a workflow, keep their meaning. */
   unchanged(name: string): void;
@@ -31,6 +31,8 @@ export interface Conversion {
   part: keyof Pending;
   name: string;
   argument: string;
+  /** Tells the check that a result is converted in parents too, which SDK 0.3.0 leaves out. */
+  inParents?: true;
   up?: Change | undefined;
   down?: Change | undefined;
 }
@@ -39,7 +41,7 @@ export function conversionsOf(steps: NamedStep[]): Conversion[] {
   const all: Conversion[] = [];
   for (const { layout, of, pending } of steps) {
     const add = (part: keyof Pending, name: string, argument: string, up?: Change, down?: Change): number =>
-      all.push({ layout, of, part, name, argument, up, down });
+      all.push({ layout, of, part, name, argument, ...(part === "result" && { inParents: true }), up, down });
     pending?.({
       argument: (method, name, up, down) => add("argument", method, name, up, down),
       signal: (name, up, down) => add("signal", name, "", up, down),

@@ -8,7 +8,6 @@ import type { Messages } from "./messages.js";
 import { type Class, ObjectType, type Shared } from "./object.js";
 import { type Conversion, conversionsOf, convert } from "./pending.js";
 import { type NamedStep, type Options, checkLayout, describeSteps, nameSteps, stepper } from "./steps.js";
-import { project } from "./strict.js";
 import { type Binding, declareIterators } from "./table.js";
 import type { Visitors } from "./visitors.js";
 import { instantiateBuiltins } from "./warm.js";
@@ -19,11 +18,9 @@ const INTERNAL = [
   "$undefined",
   "$context",
   "$caller",
-  "$strict",
   "$messages",
   "$answer",
   "$workflows",
-  "$rules",
   "$visitors",
   "$signals",
   "$errorNames",
@@ -58,9 +55,7 @@ export function start(main: Class, added: Record<string, Class>, json: string, p
   checkLayout(layout, steps);
   for (const { name, type } of types) if (type.options === options) checkInheritedSteps(name, steps);
   const pending = conversionsOf(steps);
-  project.isSecond = description.$rules === 2;
   host.declare(JSON.stringify(declaration(types, layout, steps, pending)));
-  project.isStrict = description.$strict;
   const shared: Shared = { checks: new Checks(description.$defs), hasCaller: description.$caller, tables: [] };
   shared.messages = parts.Messages && new parts.Messages(types, shared.checks);
   shared.Workflows = parts.Workflows;
@@ -129,13 +124,8 @@ function asStored(description: TypeDescription, storedAs: Record<string, string>
   return { ...description, fields: renamed(description.fields), tables: renamed(description.tables) };
 }
 
-/** The check of a step looks for numbers in signals. */
-function withSignals(type: TypeDescription): object {
-  return type.$signals?.length ? { ...type, signals: Object.fromEntries(type.$signals) } : type;
-}
-
 function declaration(types: Declared[], layout: number, steps: NamedStep[], pending: Conversion[]): Declaration {
-  const [main, ...added] = types.map(({ stored }) => (layout > 1 ? withSignals(stored) : stored));
+  const [main, ...added] = types.map(({ stored }) => stored);
   const irreversible = [...new Set(steps.filter((step) => !step.down).map((step) => step.layout))];
   return {
     types: types.map(({ name, stored }) => ({
@@ -152,7 +142,6 @@ function declaration(types: Declared[], layout: number, steps: NamedStep[], pend
     tables: types.flatMap(({ name: of, stored }) =>
       Object.entries(stored.tables).map(([name, { key, indexes }]) => ({ of, name, key: keyParts(key), indexes })),
     ),
-    isSecond: project.isSecond,
     code: host.code,
     layout,
     steps: steps.map(({ layout, of, gradual }) => ({ layout, of, gradual })),

@@ -6,42 +6,12 @@ import { Invalid } from "./errors.js";
 import { host, requireCall, requireCommand, running, unreadable } from "./host.js";
 import { type AnyTable, Index, type Indexed, type Member, type RowOf } from "./indexes.js";
 import { parse } from "./json.js";
-import { SWITCH, objectTo, project, requireAlive, warn } from "./strict.js";
+import { requireAlive } from "./strict.js";
 
 const HIDDEN = { writable: true, configurable: true };
 
 /** A key, or the first elements of a tuple, which stand for all keys that begin with them. */
 type Bound<K> = K extends readonly [...infer First, unknown] ? K | (First extends [] ? never : Bound<First>) : K;
-
-declare global {
-  /** The builder adds `copies` unless the project is strict. */
-  interface RaftkvProject {
-    isPlugin: true;
-  }
-}
-
-/** A value that was read from a table. Unless the project is strict, it is a copy, and the build refuses changes. */
-export type Copy<V> = RaftkvProject extends { copies: true } ? ReadOnly<V> : V;
-
-type ReadOnly<V> = unknown extends V
-  ? V
-  : V extends string | number | boolean | Date | null | undefined
-    ? V
-    : V extends readonly unknown[]
-      ? number extends V["length"]
-        ? CopiedArray<ReadOnly<V[number]>>
-        : { [Place in keyof V]: ReadOnly<V[Place]> }
-      : { readonly [Name in keyof V]: ReadOnly<V[Name]> };
-
-/** Unlike a `readonly` array, it can be returned and stored as the array that it was. */
-interface CopiedArray<T> extends Array<T> {
-  readonly [place: number]: T;
-  push: never;
-  pop: never;
-  shift: never;
-  unshift: never;
-  splice: never;
-}
 
 /** A range of keys: greater than, at least, less than, at most. */
 export interface Range<K> {
@@ -62,15 +32,14 @@ export interface Binding {
   hasDateKey: boolean;
   refuseNewKey: (problem: string) => never;
   value: Check;
-  /** Says whether edited rows are to be stored. If not, it throws or warns. */
-  mayStore: () => boolean;
+  /** Throws if the call may not store an edited row. */
+  checkEdit: () => void;
 }
 
 /**
  * A sorted map in an object, as in `seats = new Table<string, Seat>()`. A call pays only for the rows that it touches.
  *
- * Keys are strings, whole numbers, booleans, dates, or tuples of those. In a strict project, an edit of a value is
- * stored, as in a `Map`. In others a value is a copy: `set` a changed one, such as `{ ...seat, isSold: true }`.
+ * Keys are strings, whole numbers, booleans, dates, or tuples of those. An edit of a value is stored, as in a `Map`.
  */
 export class Table<K, V> {
   /** The engine sets it after the object's constructor has run. Like `by`, it is not enumerable. */
@@ -95,9 +64,9 @@ export class Table<K, V> {
   }
 
   /** The value of a key, if it has one. */
-  get(key: K): Copy<V> | undefined {
+  get(key: K): V | undefined {
     const table = this.bound();
-    return host.get(table.place, keyJson(table, key)) as Copy<V> | undefined;
+    return host.get(table.place, keyJson(table, key)) as V | undefined;
   }
 
   /** Whether a key has a value. */
@@ -110,7 +79,7 @@ export class Table<K, V> {
   set(key: K, value: V): void {
     const table = this.writable();
     const json = keyJson(table, key);
-    if (table.hasDateKey) checkDates(table, key, json);
+    if (table.hasDateKey) checkDates(table, key);
     if (running.isDeleted) requireAlive();
     host.set(table.place, json, value);
   }
@@ -137,7 +106,7 @@ export class Table<K, V> {
   }
 
   /** The keys and values in a range, in the order of the keys. The table may be changed meanwhile. */
-  entries(range?: Range<K>): Generator<[K, Copy<V>], void> {
+  entries(range?: Range<K>): Generator<[K, V], void> {
     return rows(this.bound(), "entries", range);
   }
 
@@ -147,11 +116,11 @@ export class Table<K, V> {
   }
 
   /** The values in a range, in the order of their keys. */
-  values(range?: Range<K>): Generator<Copy<V>, void> {
+  values(range?: Range<K>): Generator<V, void> {
     return rows(this.bound(), "values", range);
   }
 
-  [Symbol.iterator](): Generator<[K, Copy<V>], void> {
+  [Symbol.iterator](): Generator<[K, V], void> {
     return this.entries();
   }
 
@@ -181,7 +150,6 @@ export function addTable(property: string, schemas: { key: Schema; value: Schema
       read: (json) => checked(value, parse(json), refuseRow),
       write: (row) => checkedJson(value, row, refuseNewRow),
     },
-    project.isStrict,
   );
   return {
     place,
@@ -191,7 +159,10 @@ export function addTable(property: string, schemas: { key: Schema; value: Schema
     hasDateKey: keyParts(schemas.key).includes("date-time"),
     refuseNewKey: wrongType(`the key for ${property}`),
     value,
-    mayStore: () => mayStore(property),
+    checkEdit() {
+      requireCommand(`change a row of the table ${property}`);
+      requireAlive();
+    },
   };
 }
 
@@ -199,24 +170,13 @@ export function requireTable(table: unknown, { property }: Binding): void {
   if (!(table instanceof Table)) throw new TypeError(`the field ${property} needs its table: write \`= new Table()\``);
 }
 
-/** Stores the rows that the call has edited, or warns that they are copies. */
+/** Stores the rows that the call has edited. */
 export function storeEdits(table: Binding): void {
-  host.storeEdits(table.place, table.mayStore);
-}
-
-function mayStore(table: string): boolean {
-  if (project.isStrict) {
-    requireCommand(`change a row of the table ${table}`);
-    requireAlive();
-  } else {
-    const remedy = running.kind === "query" ? "a query stores nothing" : `\`set\` the row, or put ${SWITCH}`;
-    warn(`an edit of a row of the table ${table} is dropped: ${remedy}`);
-  }
-  return project.isStrict;
+  host.storeEdits(table.place, table.checkEdit);
 }
 
 function askIndex(table: Binding, name: string, request: object): unknown {
-  if (project.isStrict && running.kind !== "query") storeEdits(table);
+  if (running.kind !== "query") storeEdits(table);
   const answer = host.index(table.place, name, JSON.stringify(request));
   // If the SDK has failed the call, its reason replaces this one.
   if (answer === undefined) throw new Invalid(`a bound for the index ${name} has text that is not valid Unicode`);
@@ -228,15 +188,12 @@ function keyJson(table: Binding, key: unknown): string {
 }
 
 /** Two times within one millisecond are the same key. */
-function checkDates(table: Binding, key: unknown, json: string): void {
+function checkDates(table: Binding, key: unknown): void {
   if (truncated.size === 0 || ![key].flat().some((part) => truncated.has(part))) return;
-  if (project.isStrict || host.has(table.place, json)) {
-    objectTo(
-      `a key for ${table.property} is finer than a millisecond, so it collides with others: ` +
-        "pass whole milliseconds, or round it with `new Date(time)`",
-      Invalid,
-    );
-  }
+  throw new Invalid(
+    `a key for ${table.property} is finer than a millisecond, so it collides with others: ` +
+      "pass whole milliseconds, or round it with `new Date(time)`",
+  );
 }
 
 /** A plugin in Rust can store keys that JavaScript would round, and then not find again. */

@@ -94,6 +94,11 @@ export class Workflows {
         requireAlive();
         return answered(runs.cancel(runName(name)));
       },
+      forget: (name: string) => {
+        requireCommand("forget a run");
+        requireAlive();
+        return answered(runs.forget(runName(name)));
+      },
     };
   }
 }

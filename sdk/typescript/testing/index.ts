@@ -4,10 +4,12 @@ import type { TypeDescription } from "../src/description.js";
 import type { User } from "../src/visitors/types.js";
 import { Keyspace, type Version, load, typeOf, whole } from "./keyspace.js";
 import { askKeyspace, hex } from "./letters.js";
+import { passTime } from "./time.js";
 import { ask } from "./tool.js";
 import { type Results, type Transaction, TransactionCall, checked } from "./transaction.js";
 import { CallError, type HttpMock, type KeyspaceMock, type SentMessage } from "./types.js";
 import type {
+  EndpointSettings,
   EventOf,
   Handle,
   LogLine,
@@ -138,12 +140,12 @@ class TestObjects<T> {
   }
 
   /**
-   * Delivers messages and lets the run's sleeps pass, until it has ended. It rejects if the run waits for anything else,
-   * such as a signal or a mock.
+   * Delivers messages and lets the run's sleeps and retries pass, until it has ended. It rejects if the run waits for
+   * anything else, such as a signal or a mock.
    */
   async finish(key: string, name: string): Promise<RunState> {
+    await this.deliver();
     for (let sleeps = 0; sleeps <= MAX_SLEEPS; sleeps++) {
-      await this.deliver();
       const run = await this.existingRun(key, name);
       if (run.status !== "running") return run;
       if (run.error) throw new CallError("held", 500, `the run "${name}" is held: ${run.error.message}`);
@@ -152,11 +154,13 @@ class TestObjects<T> {
       const isHidden = run.first_step !== undefined || waiting.some(({ child }) => child);
       const hiddenMs = (isHidden ? this.keyspace.wakeMs : null) ?? Infinity;
       const dueMs = Math.min(hiddenMs, ...waiting.flatMap((step) => step.due_ms ?? []));
-      if (dueMs === Infinity) {
+      const isCalling = isHidden || waiting.some(({ kind }) => kind === "http");
+      if (dueMs === Infinity && !(isCalling && this.keyspace.outbox.dueMs() < Infinity)) {
         const steps = waiting.map(({ kind, target, method }) => [kind, target, method].filter(Boolean).join(" "));
         throw new Error(`the run "${name}" still waits for: ${steps.join(", ")}`);
       }
-      await this.runFor(Math.max(dueMs - this.keyspace.timeMs, 1));
+      await passTime(this.keyspace, Math.max(dueMs, this.keyspace.timeMs + 1), isCalling);
+      this.keyspace.reportHeld();
     }
     throw new Error(`the run "${name}" has not ended after ${MAX_SLEEPS} sleeps: use \`runFor\` and \`deliver\``);
   }
@@ -168,7 +172,7 @@ class TestObjects<T> {
     if (force) this.keyspace.outbox.recall(this.typeName, key, name);
   }
 
-  /** Has a held run try again now, as an operator does. Gives `false` if it has ended. */
+  /** Retries a held run or resumes a failed one, as an operator does. Gives `false` if it is done or cancelled. */
   async retry(key: string, name: string): Promise<boolean> {
     const call = { key, method: this.ofType("$retry"), arguments: JSON.stringify({ name }) };
     return (await this.keyspace.run({ call })) as boolean;
@@ -179,25 +183,45 @@ class TestObjects<T> {
     return new Date(this.keyspace.timeMs);
   }
 
-  /** Lets time pass, and fires each timer at its time. Afterwards it rejects with the first failure of a timer or a run. */
-  async runFor(milliseconds: number): Promise<void> {
-    await this.keyspace.run({ runFor: whole("the time in milliseconds", milliseconds) });
-    this.keyspace.reportHeld();
+  /**
+   * Lets time pass as on a node: timers fire, messages are delivered, and requests are retried, each at its time. With
+   * `deliver: false`, only timers fire. Afterwards it rejects with the first failure of a timer or a run.
+   */
+  async runFor(milliseconds: number, { deliver = true }: { deliver?: boolean } = {}): Promise<void> {
+    const { keyspace } = this;
+    const runFor = whole("the time in milliseconds", milliseconds);
+    // A mock that lets time pass is in the middle of a delivery.
+    if (deliver && !keyspace.outbox.isDelivering) await passTime(keyspace, keyspace.timeMs + runFor);
+    else await keyspace.run({ runFor });
+    keyspace.reportHeld();
   }
 
   /**
-   * Delivers messages and runs callbacks, until all that are left wait for a mock or a retry, or for this many steps.
+   * Delivers messages and runs callbacks, until all that are left wait for a mock or for time, or for this many steps.
    * Gives the number of steps. A message's handler is one, and its callback another. It rejects if a run is newly held.
+   *
+   * No time passes. A request that has failed is tried once more, unless its `Retry-After` forbids that.
    */
   async deliver(steps?: number): Promise<number> {
-    const count = await this.keyspace.outbox.deliver(steps === undefined ? steps : whole("the number of steps", steps));
+    if (steps !== undefined) whole("the number of steps", steps);
+    const count = await this.keyspace.outbox.deliver({ isHurried: true, steps });
     this.keyspace.reportHeld();
     return count;
   }
 
-  /** Answers the requests to an endpoint. Where a node would retry, the next `deliver` does. */
-  onHttp(endpoint: string, mock: HttpMock): void {
-    this.keyspace.outbox.endpoints.set(endpoint, mock);
+  /**
+   * Delivers only the messages that match, so that a test chooses the order of answers:
+   * `deliverOnly(({ key }) => key === "jam")`. As on a node, no message overtakes another between the same keys.
+   */
+  async deliverOnly(matches: (message: SentMessage) => boolean): Promise<number> {
+    const count = await this.keyspace.outbox.deliver({ isHurried: true, matches });
+    this.keyspace.reportHeld();
+    return count;
+  }
+
+  /** Answers the requests to an endpoint. The responses are bounded, retried and turned into outcomes as on a node. */
+  onHttp(endpoint: string, mock: HttpMock, settings: EndpointSettings = {}): void {
+    this.keyspace.outbox.mock(endpoint, mock, settings);
   }
 
   /** Gives the messages for another keyspace to a mock, or to one from `testObjects`. */

@@ -25,7 +25,7 @@ interface Activation extends Settings {
 /** `Report` in the tool's `kit/report.rs`. */
 interface Report {
   answer: string | null;
-  failure: { code: string; status: number; message: string } | null;
+  failure: { code: string; status: number; message: string; fault?: string | null } | null;
   refusal: string | null;
   breaks: string[];
   events: [type: string, key: string, json: string][];
@@ -114,6 +114,11 @@ export class Keyspace {
     return report.ending as Ending;
   }
 
+  /** Runs an `Errand` of the tool's `kit/outbox.rs`. */
+  errand<T>(errand: object): Promise<T> {
+    return ask<T>({ outbox: [this.id, errand] });
+  }
+
   /** Throws if a run has been held since the last time. */
   reportHeld(): void {
     const { held } = this;
@@ -164,7 +169,10 @@ export class Keyspace {
     this.outbox.add(sent);
     if (recalled.length > 0) this.outbox.stop(new Set(recalled));
     if (refusal !== null) throw new SwitchError(refusal, breaks);
-    if (failure) throw new CallError(failure.code, failure.status, failure.message);
+    if (failure) {
+      const { code, status, message, fault } = failure;
+      throw Object.assign(new CallError(code, status, message), fault && { fault });
+    }
     return parse(answer ?? "null");
   }
 }

@@ -5,11 +5,14 @@ import { parse } from "./values.js";
 
 /** `codes::OBJECT` of the Rust SDK. */
 const FIRST_CODE = 1_000_000;
+/** `OutcomeKind::Unknown` of the node. */
+const UNKNOWN = 3;
 
 type Pairs = [name: string, value: string][];
 
 /** Its bytes are hexadecimal. */
 export interface Letter {
+  number: number;
   /** Empty for the own keyspace. */
   to: string;
   key: string;
@@ -18,26 +21,18 @@ export interface Letter {
   token: string;
   /** Whether it is a workflow's step. */
   step?: boolean;
-  request: {
-    method: string;
-    path: string;
-    headers: Pairs;
-    body: string;
-    deadlineMs?: number | null;
-    attempts?: number | null;
-  } | null;
+  request: { method: string; path: string; headers: Pairs; body: string } | null;
 }
-
-export type Response = [status: number, headers: Pairs, body: string];
 
 export type Ending =
   | { done: string }
   | { refused: [code: number, message: string] }
   | { unknown: string }
-  | { response: Response }
-  /** A request that was given up without an effect, and one that may have had one. */
-  | { declined: Response }
-  | { unsure: [reason: string, last: Response] };
+  /** That of a request. Its other fields are for the tool. */
+  | { call: { kind: number; error: string | null } };
+
+/** What a request does next: it goes to its mock, it waits, or it ends. */
+export type Step = "ask" | { dueMs: number | null; error: string | null } | { ending: Ending };
 
 const bytesOf = (digits: string): Uint8Array => new Uint8Array(Buffer.from(digits, "hex"));
 export const textOf = (digits: string): string => Buffer.from(digits, "hex").toString();
@@ -63,17 +58,24 @@ export function shown({ to, key, payload, from, request }: Letter): SentMessage 
   }
 }
 
-export async function askEndpoint(mock: HttpMock, request: NonNullable<Letter["request"]>): Promise<Response> {
+/** Gives a `MockResponse` of the tool's `kit/outbox.rs`. */
+export async function askEndpoint(mock: HttpMock, request: NonNullable<Letter["request"]>): Promise<object> {
   const answer = await mock(requestOf(request));
-  const { status, headers = {}, body = "" } = { ...answer };
+  const { status, headers = {}, body = "", delay = 0 } = { ...answer };
   if (!Number.isInteger(status) || status < 200 || status > 599)
     throw new TypeError(
       `a mock answers with \`{ status, headers, body }\` and a status from 200 to 599, not ${status}`,
     );
+  if (!(delay >= 0)) throw new RangeError(`a mock's \`delay\` takes milliseconds from 0, and got ${delay}`);
   const isJson = typeof body !== "string" && !(body instanceof Uint8Array);
   const all = new Map(isJson ? [["content-type", "application/json"]] : []);
   for (const [name, value] of Object.entries(headers)) all.set(name.toLowerCase(), value);
-  return [status, [...all], hex(isJson ? JSON.stringify(body) : body)];
+  return {
+    status,
+    headers: [...all],
+    body: hex(isJson ? JSON.stringify(body) : body),
+    delay: Math.min(Math.ceil(delay), Number.MAX_SAFE_INTEGER),
+  };
 }
 
 export async function askKeyspace(mock: KeyspaceMock, letter: Letter): Promise<Ending> {
@@ -90,12 +92,9 @@ export async function askKeyspace(mock: KeyspaceMock, letter: Letter): Promise<E
 export function errorOf(ending: Ending): string | undefined {
   if ("refused" in ending) return ending.refused[1];
   if ("unknown" in ending) return `outcome_unknown: ${ending.unknown}`;
-  if ("unsure" in ending) return `outcome_unknown: ${ending.unsure[0]}`;
-  if ("declined" in ending) return `the endpoint answered ${ending.declined[0]}`;
-  return "response" in ending && ending.response[0] >= 300 ? `the endpoint answered ${ending.response[0]}` : undefined;
+  return "call" in ending ? (ending.call.error ?? undefined) : undefined;
 }
 
 export function isUnknown(ending: Ending): boolean {
-  if ("response" in ending) return [3, 5].includes(Math.floor(ending.response[0] / 100));
-  return "unknown" in ending || "unsure" in ending;
+  return "call" in ending ? ending.call.kind === UNKNOWN : "unknown" in ending;
 }

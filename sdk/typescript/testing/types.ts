@@ -135,6 +135,21 @@ export interface MockResponse {
   headers?: Record<string, string>;
   /** JSON, unless it is a string or a `Uint8Array`. */
   body?: unknown;
+  /**
+   * The response arrives once the test has let this many milliseconds pass. The attempt gets no response if its
+   * timeout is over by then. The real time that a mock takes does not count.
+   */
+  delay?: number;
+}
+
+/** The settings that an operator would give an endpoint. */
+export interface EndpointSettings {
+  /** The milliseconds for one attempt; by default 10,000. */
+  timeout?: number;
+  /** Further statuses to retry. */
+  retryStatuses?: number[];
+  /** Whether a 503 without `Retry-After` proves that the service has not acted. */
+  trust503?: boolean;
 }
 
 export type HttpMock = (request: MockRequest) => MockResponse | Promise<MockResponse>;
@@ -147,9 +162,11 @@ export class CallError extends Error {
   override readonly name = "CallError";
   /** In a transaction, the position of the call that failed, from 0. */
   declare call?: number;
+  /** The kind of a fault, such as `panic` or `out_of_fuel`. */
+  declare fault?: string;
 
   constructor(
-    /** The error's name, such as `not_found` or `already_here`, or a fault, such as `panic` or `out_of_fuel`. */
+    /** The error's name, such as `not_found` or `already_here`, or `plugin_error` for a fault. */
     readonly code: string,
     /** The HTTP status of the error's kind; 500 for a fault. */
     readonly status: number,

@@ -1,5 +1,6 @@
 //! Plugins in TypeScript, made on a PATH that has Node.js and no compiler.
 
+mod agreement;
 mod builds;
 mod cluster;
 mod failures;
@@ -11,6 +12,7 @@ mod indexes;
 mod json;
 mod kit;
 mod language;
+mod meaning;
 mod messages;
 mod patterns;
 mod programs;

@@ -45,7 +45,7 @@ pub enum WorkflowCommand {
         #[arg(long)]
         force: bool,
     },
-    /// Let a held run, or all of them, try again now.
+    /// Let a held run, or all of them, try again now, or resume a failed run.
     Retry {
         /// The object's key.
         #[arg(

@@ -1,9 +1,12 @@
 //! `status`: the cluster's state, with every fault and backlog that the nodes report.
 
-use raft_kv_client::{ClusterFault, ClusterState, Error, KeyspaceBacklog};
+use raft_kv_client::{BacklogsResponse, ClusterFault, ClusterState, Error};
 
 use super::{
-    cluster::now, keyspace::warn_of_keyspaces, slot_locks::old_lock, workflow::describe_held_runs,
+    cluster::now,
+    keyspace::warn_of_keyspaces,
+    slot_locks::old_lock,
+    workflow::{describe_failed_runs, describe_held_runs},
 };
 use crate::{Printer, Remote, Result, args::Output, json, text};
 
@@ -20,19 +23,24 @@ pub async fn cluster_status(remote: &Remote, printer: &mut Printer) -> Result {
         old_lock(remote, printer,),
         check_keyspaces(remote, printer,)
     );
-    let backlogs = backlogs.unwrap_or_else(|error| {
-        printer.warn(&format!("the outboxes are not shown: {error}"));
-        Vec::new()
-    });
+    let BacklogsResponse { keyspaces: backlogs, failed_runs, .. } =
+        backlogs.unwrap_or_else(|error| {
+            printer.warn(&format!("the outboxes are not shown: {error}"));
+            BacklogsResponse::default()
+        });
     let mut text =
         text::cluster::overview(&cluster, &faults, now()) + &text::outbox::backlogs(&backlogs);
     text += &describe_held_runs(remote, printer, &backlogs).await;
+    text += &describe_failed_runs(&failed_runs);
     let mut object = json::cluster::state(&cluster);
     if !faults.is_empty() {
         object["faults"] = json::of(&faults);
     }
     if !backlogs.is_empty() {
         object["outboxes"] = json::of(&backlogs);
+    }
+    if !failed_runs.is_empty() {
+        object["failed_runs"] = json::of(&failed_runs);
     }
     if let Some(lock) = lock {
         text += &text::slot_locks::oldest(&lock);
@@ -62,9 +70,9 @@ async fn backlogs(
     remote: &Remote,
     printer: &Printer,
     cluster: &ClusterState,
-) -> Result<Vec<KeyspaceBacklog>, Error> {
+) -> Result<BacklogsResponse, Error> {
     let totals = remote.connect().await?.backlogs().await?;
-    let mut silent = totals.missing_nodes;
+    let mut silent = totals.missing_nodes.clone();
     silent.retain(|node| cluster.shards.iter().any(|shard| shard.leader.as_ref() == Some(node)));
     if !silent.is_empty() {
         printer.warn(&format!(
@@ -72,5 +80,5 @@ async fn backlogs(
             silent.join(", ")
         ));
     }
-    Ok(totals.keyspaces)
+    Ok(totals)
 }

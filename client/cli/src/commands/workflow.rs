@@ -3,7 +3,9 @@
 use std::{convert::Infallible, time::Duration};
 
 use futures::future::join_all;
-use raft_kv_client::{KeyspaceBacklog, ListRunsRequest, Objects, RaftKVClient, WorkflowRun};
+use raft_kv_client::{
+    FailedRuns, KeyspaceBacklog, ListRunsRequest, Objects, RaftKVClient, WorkflowRun,
+};
 use raft_kv_text::{escape, escape_json};
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -20,7 +22,7 @@ use crate::{
 
 /// The runs that one request asks for, and that one table has.
 const PAGE_RUNS: usize = 1000;
-/// The most keyspaces whose held runs `status` describes.
+/// The most keyspaces whose held or failed runs `status` describes.
 const KEYSPACES_SHOWN: usize = 10;
 /// How often a wait looks whether its run is held.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -68,7 +70,7 @@ async fn on_runs(printer: &mut Printer, client: &RaftKVClient, command: Workflow
             let retried = owner(&run).retry_run(&run.key, &run.name).await?;
             let text = match retried {
                 true => "retried: `workflow show` tells whether it goes on\n",
-                false => "not retried: the run has ended\n",
+                false => "not retried: the run has ended as done or cancelled\n",
             };
             printer.print(text, [json!({ "key": run.key, "name": run.name, "retried": retried })])
         }
@@ -159,6 +161,21 @@ pub async fn describe_held_runs(
         format!("\n{}", join_all(held.iter().take(KEYSPACES_SHOWN).map(line)).await.concat());
     if let more @ 1.. = held.len().saturating_sub(KEYSPACES_SHOWN) {
         text += &format!("and {more} more: --output json shows the held runs of all keyspaces\n");
+    }
+    text
+}
+
+/// The part of `status` on failed runs.
+pub fn describe_failed_runs(all: &[FailedRuns]) -> String {
+    let mut text = String::from(if all.is_empty() { "" } else { "\n" });
+    for FailedRuns { keyspace, failed, ended, .. } in all.iter().take(KEYSPACES_SHOWN) {
+        text += &format!(
+            "{keyspace}: {failed} of {ended} runs have failed since the last activation: see `workflow list \
+             --status failed`\n"
+        );
+    }
+    if let more @ 1.. = all.len().saturating_sub(KEYSPACES_SHOWN) {
+        text += &format!("and {more} more: --output json shows the failed runs of all keyspaces\n");
     }
     text
 }

@@ -343,8 +343,16 @@ impl Machine {
                 executor.apply_traced(module, limits, calls, overlay)
             })
             .map_err(|error| fail(&error))?;
-        let BatchOutcome { results, output_bytes, storage, fuel, wake_fuel, memory_bytes, events } =
-            outcome;
+        let BatchOutcome {
+            results,
+            output_bytes,
+            storage,
+            fuel,
+            wake_fuel,
+            memory_bytes,
+            events,
+            ..
+        } = outcome;
         meter.count_commands(&results, fuel, started.elapsed());
         let storage: Box<dyn Any> = storage;
         let mut overlay = storage

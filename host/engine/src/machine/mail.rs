@@ -150,13 +150,15 @@ impl Host for OrderHost<'_, '_> {
 
     fn run(&mut self, run: Run) -> Result<Result<Bytes, Failure>, Self::Error> {
         let ShardPlugin { module, limits, tally, .. } = self.steps.plugin;
+        // A step's callback that fails runs again with `$aside`, and a run that is then held reports it.
+        let has_second_try = run.reports && run.payload.is_empty();
         let call = self.next_call(run.key, run.payload);
         self.steps.overlay().seal();
         let is_repeat = self.was_held && self.is_same_module;
         let terms = ((run.origin, run.hops), [run.cause, run.token, run.trace]);
         let (result, events) = self.steps.run(false, |executor, overlay| {
             let apply = || executor.apply_mail_for(module, limits, call, terms, overlay);
-            match is_repeat {
+            match is_repeat || has_second_try {
                 true => module.log_if(apply, |ran| {
                     ran.as_ref().is_ok_and(|(outcome, _)| outcome.results.iter().all(Result::is_ok))
                 }),
@@ -167,7 +169,8 @@ impl Host for OrderHost<'_, '_> {
         self.steps.emit(&events);
         // The retries of one refused letter would look like a regression.
         let is_refused = result.as_ref().is_err_and(|it| it.kind == FailureKind::Failed);
-        if !(mem::take(&mut self.was_held) && is_refused) {
+        let is_retry = mem::take(&mut self.was_held) && is_refused;
+        if !(is_retry || (has_second_try && result.is_err())) {
             tally.lock().count(slice::from_ref(&result));
         }
         if let Some(report) = result.as_ref().ok().filter(|it| run.reports && !it.is_empty()) {

@@ -230,6 +230,9 @@ impl Steps<'_> {
             .run_for(self.shard.tenant(), |executor| job(executor, overlay))?;
         let storage: Box<dyn Any> = outcome.storage;
         self.overlay = Some(storage.downcast().expect("the executor gives back what it was given"));
+        if let Some(end) = outcome.run_end.take() {
+            self.plugin.tally.lock().count_run(end);
+        }
         self.calls += 1;
         self.positions += 1;
         self.bytes += outcome.output_bytes;

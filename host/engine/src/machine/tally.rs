@@ -10,7 +10,7 @@ use std::{
 };
 
 use parking_lot::{Mutex, MutexGuard};
-use raft_kv_sandbox::{FailureKind, PluginFailure, PluginResult, QueryResult};
+use raft_kv_sandbox::{FailureKind, PluginFailure, PluginResult, QueryResult, RunEnd};
 
 /// The SDK's code for stored data that the plugin cannot read (`codes::UNREADABLE`).
 pub const UNREADABLE: u32 = 1_000_002;
@@ -22,6 +22,9 @@ const QUOTED_CHARS: usize = 300;
 const MIN_CALLS: u64 = 20;
 /// The rise of a code's share of all commands, in percentage points, that counts as a regression.
 const REGRESSION_POINTS: u64 = 50;
+
+/// Runs are far fewer than calls, so this many failed ones are enough to tell a regression.
+const MIN_FAILED_RUNS: u64 = 3;
 
 /// The query by which `raft-kv-plugin deploy` has a canary read its objects.
 pub(super) const PROBE: &[u8] = b"$check";
@@ -71,6 +74,21 @@ impl Comparison {
                  {MIN_CALLS} {what} before the switch and after it)"
             )
         })
+    }
+}
+
+/// The workflow runs that are done or have failed.
+#[derive(Clone, Debug, Default)]
+struct Runs {
+    ended: u64,
+    failed: u64,
+    last_error: String,
+}
+
+impl Runs {
+    /// Without any run it is 0: a version that fails most runs must not pass for lack of a comparison.
+    fn failed_percent(&self) -> u64 {
+        (self.failed * 100).checked_div(self.ended).unwrap_or(0)
     }
 }
 
@@ -133,6 +151,8 @@ pub struct Tally {
     usual_fuel: u64,
     commands: Comparison,
     queries: Comparison,
+    runs: Runs,
+    runs_before: Runs,
 }
 
 impl Tally {
@@ -141,6 +161,7 @@ impl Tally {
         Tally {
             commands: self.commands.successor(),
             queries: self.queries.successor(),
+            runs_before: self.runs.clone(),
             ..Tally::default()
         }
     }
@@ -169,6 +190,32 @@ impl Tally {
         }
         self.faults += 1;
         self.last_fault_at = Some(Instant::now());
+    }
+
+    pub(super) fn count_run(&mut self, end: RunEnd) {
+        self.runs.ended += 1;
+        if let RunEnd::Failed(error) = end {
+            self.runs.failed += 1;
+            self.runs.last_error = error.chars().take(QUOTED_CHARS).collect();
+        }
+    }
+
+    /// The workflow runs that have failed, and those that are done or have failed.
+    pub fn failed_runs(&self) -> (u64, u64) {
+        (self.runs.failed, self.runs.ended)
+    }
+
+    /// Describes the failed runs, if there are this many and their share has risen by these percentage points.
+    fn rise_of_failed_runs(&self, count: u64, points: u64) -> Option<String> {
+        let Runs { ended, failed, last_error } = &self.runs;
+        let Runs { ended: ended_before, failed: failed_before, .. } = self.runs_before;
+        let has_risen = self.runs.failed_percent() >= self.runs_before.failed_percent() + points;
+        (*failed >= count && has_risen).then(|| {
+            format!(
+                "{failed} of {ended} workflow runs failed ({failed_before} of {ended_before} before; the last: \
+                 {last_error})"
+            )
+        })
     }
 
     /// Also for a fault that recurs, and is not counted again.
@@ -223,14 +270,16 @@ impl Tally {
         self.last_wake_fault_at
     }
 
-    /// Describes a failure code that is much more frequent than before the activation, if any is.
+    /// Describes a failure code, or failed runs, if they are much more frequent than before the activation.
     pub fn regression(&self) -> Option<String> {
-        self.commands.regression("commands").or_else(|| self.queries.regression("queries"))
+        (self.commands.regression("commands").or_else(|| self.queries.regression("queries")))
+            .or_else(|| self.rise_of_failed_runs(MIN_FAILED_RUNS, REGRESSION_POINTS))
     }
 
-    /// Describes the failures, if there are some and too few calls ran to tell a regression.
+    /// Describes the failures, if more runs fail than before, or too few calls ran to tell a regression.
     pub fn warning(&self) -> Option<String> {
-        self.commands.warning("commands").or_else(|| self.queries.warning("queries"))
+        (self.rise_of_failed_runs(1, 1).or_else(|| self.commands.warning("commands")))
+            .or_else(|| self.queries.warning("queries"))
     }
 }
 
@@ -260,6 +309,24 @@ mod tests {
             tally.regression().unwrap(),
             "100 % of the queries (0 % before) failed with code 7"
         );
+    }
+
+    #[test]
+    fn failed_runs_are_a_regression_unless_they_were_as_usual_before() {
+        let end = |tally: &mut Tally, done: usize, failed: usize| {
+            (0..done).for_each(|_| tally.count_run(RunEnd::Done));
+            (0..failed).for_each(|_| tally.count_run(RunEnd::Failed("taken: no".into())));
+        };
+        let mut first = Tally::default();
+        end(&mut first, 0, 2);
+        assert_eq!(first.regression(), None);
+        assert!(first.warning().unwrap().starts_with("2 of 2 workflow runs failed"));
+        end(&mut first, 2, 1);
+        let expected = "3 of 5 workflow runs failed (0 of 0 before; the last: taken: no)";
+        assert_eq!(first.regression().unwrap(), expected);
+        let mut second = first.successor();
+        end(&mut second, 4, 6);
+        assert_eq!((second.regression(), second.warning()), (None, None));
     }
 
     #[test]

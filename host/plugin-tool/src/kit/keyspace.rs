@@ -18,7 +18,11 @@ use raft_kv_topology::{
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Ending, Letter, Report, Result, Turns, Version, mail::Hex};
+use super::{
+    Ending, Letter, Report, Result, Turns, Version,
+    mail::Hex,
+    outbox::{Errand, Outbox},
+};
 use crate::commands::{Command, SLOT};
 use crate::wakes::Wakes;
 
@@ -70,6 +74,7 @@ pub(super) struct Keyspace {
     config: Bytes,
     pub(super) storage: MemoryStorage,
     pub(super) turns: Turns,
+    pub(super) outbox: Outbox,
     wakes: Wakes,
     index: u64,
     time_ms: u64,
@@ -91,6 +96,7 @@ impl Keyspace {
             config,
             storage,
             turns,
+            outbox: Outbox::default(),
             wakes,
             index: 0,
             time_ms,
@@ -101,7 +107,15 @@ impl Keyspace {
     pub(super) fn take_report(&mut self) -> Report {
         self.report.time_ms = self.time_ms;
         self.report.wake_ms = self.wakes.next_ms(&self.storage, self.time_ms);
+        let prefix = [&SLOT.to_be_bytes()[..], &[RECALLED]].concat();
+        let rows = self.storage.rows().range(prefix.clone()..);
+        let tokens = rows.map_while(|(key, _)| key.strip_prefix(&prefix[..]));
+        self.report.recalled = tokens.map(|token| Hex(token.to_vec().into())).collect();
         mem::take(&mut self.report)
+    }
+
+    pub(super) fn run_errand(&mut self, errand: Errand) -> Result<Value> {
+        self.outbox.run(errand, self.time_ms)
     }
 
     pub(super) fn call(&mut self, call: MethodCall) -> Result<()> {
@@ -133,7 +147,10 @@ impl Keyspace {
 
     fn invoke(&mut self, method: &str, command: &Command, writes: bool) -> Result<()> {
         if command.key.is_empty() {
-            return Err("an object's key must not be empty".into());
+            let message = "an object's key must not be empty";
+            self.report.failure =
+                Some(json!({ "code": "invalid_argument", "status": 400, "message": message }));
+            return Ok(());
         }
         let (mut result, is_costly) =
             if writes { self.apply(command, None)? } else { self.query(command)? };
@@ -204,13 +221,8 @@ impl Keyspace {
             let runner = (&mut executor, &self.version.module, limits_of(self.allowance));
             let taken = self.turns.take(runner, (&letter, call), &mut self.storage)?;
             drop(executor);
-            let Some((outcome, recalls)) = taken else { continue };
-            self.settle_step(letter.from, &letter.token, &outcome)?;
-            if recalls {
-                let prefix = [&SLOT.to_be_bytes()[..], &[RECALLED]].concat();
-                let rows = self.storage.rows().range(prefix.clone()..);
-                let tokens = rows.map_while(|(key, _)| key.strip_prefix(&prefix[..]));
-                self.report.recalled = tokens.map(|token| Hex(token.to_vec().into())).collect();
+            if let Some(outcome) = taken {
+                self.settle_step(letter.from, &letter.token, &outcome)?;
             }
         }
         Err(format!(
@@ -243,8 +255,12 @@ impl Keyspace {
     }
 
     pub(super) fn run_for(&mut self, time_ms: u64) -> Result<()> {
-        let end_ms = self.time_ms.saturating_add(time_ms);
         self.finish_conversion()?;
+        self.advance(time_ms)
+    }
+
+    pub(super) fn advance(&mut self, time_ms: u64) -> Result<()> {
+        let end_ms = self.time_ms.saturating_add(time_ms);
         for _ in 0..=MAX_WAKES_IN_A_ROW {
             let next_ms = self.wakes.next_ms(&self.storage, self.time_ms);
             let Some(due_ms) = next_ms.filter(|due_ms| *due_ms <= end_ms) else {
@@ -335,17 +351,19 @@ impl Keyspace {
         self.index += 1;
         let (module, limits) = (&self.version.module, &limits_of(self.allowance));
         let mut executor = Executor::new(&self.engine, Reuse::Never)?;
+        self.storage.gate = Some(self.outbox.gate());
         let (call, storage) = (command.call(self.index), Box::new(mem::take(&mut self.storage)));
         let mut batch = match origin {
             Some(origin) => executor.apply_mail(module, limits, call, (origin, 1), storage)?.0,
             None => executor.apply(module, limits, vec![call], storage)?,
         };
         self.storage = MemoryStorage::back(batch.storage).unwrap_or_default();
+        self.storage.gate = None;
         self.storage.take_sealed();
         for sent in self.storage.take_sent() {
             match sent.is_turn {
                 true => self.turns.asked.push_back(sent),
-                false => self.report.sent.push(Letter::of(sent)?),
+                false => self.report.sent.push(self.outbox.add(sent)?),
             }
         }
         self.report.emit(&batch.events);

@@ -2,15 +2,14 @@
 
 use bytes::Bytes;
 use raft_kv_sandbox::{FailureKind, Outgoing, PluginFailure, PluginResult};
-use raft_kv_sdk::http::{Request, Response};
+use raft_kv_sdk::http::{
+    Request,
+    calls::{End, failure_of},
+};
+use raft_kv_service::calls::outcome_of;
 use raft_kv_topology::mail::{Failure, MAX_ANSWER_BYTES, MAX_STEP_ANSWER_BYTES, Outcome};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-
-/// The longest response of an endpoint that reaches a callback.
-const MAX_RESPONSE_BYTES: usize = 256 << 10;
-/// The kind of `send` for an endpoint.
-const ENDPOINT: u32 = 2;
 
 /// Bytes, which are hexadecimal in JSON.
 #[derive(Clone, Deserialize, Serialize)]
@@ -33,6 +32,7 @@ impl From<Hex> for String {
 
 #[derive(Deserialize, Serialize)]
 pub(super) struct Letter {
+    pub(super) number: u64,
     to: String,
     pub(super) key: Hex,
     pub(super) payload: Hex,
@@ -46,21 +46,22 @@ pub(super) struct Letter {
 }
 
 impl Letter {
-    pub(super) fn of(sent: Outgoing) -> Result<Self, String> {
-        let Outgoing { kind, to, key, payload, from, token, entropy, time_ms, is_step, .. } = sent;
-        let request = (kind == ENDPOINT).then(|| Request::decode(&key, &payload)).transpose()?;
-        let request = request.map(|mut request| {
-            let terms = request.take_terms(time_ms);
-            let key = terms.key.unwrap_or_else(|| hex::encode(&entropy[16..]));
-            let Request { method, path, headers, body, .. } =
-                request.with_header("idempotency-key", key);
-            json!({
-                "method": method, "path": path, "headers": headers, "body": hex::encode(body),
-                "deadlineMs": terms.deadline_ms, "attempts": terms.attempts,
-            })
+    pub(super) fn of(number: u64, sent: &Outgoing, request: Option<&Request>) -> Self {
+        let request = request.map(|Request { method, path, headers, body, .. }| {
+            json!({ "method": method, "path": path, "headers": headers, "body": hex::encode(body) })
         });
-        let [key, payload, from, token] = [key, payload, from, token].map(Hex);
-        Ok(Letter { to, key, payload, from, token, step: is_step, request })
+        let [key, payload, from, token] =
+            [&sent.key, &sent.payload, &sent.from, &sent.token].map(|bytes| Hex(bytes.clone()));
+        Letter {
+            number,
+            to: sent.to.clone(),
+            key,
+            payload,
+            from,
+            token,
+            step: sent.is_step,
+            request,
+        }
     }
 }
 
@@ -71,32 +72,23 @@ pub(super) enum Ending {
     Done(Hex),
     Refused(u32, String),
     Unknown(String),
-    Response(Answer),
-    /// A request that was given up without an effect.
-    Declined(Answer),
-    /// One that may have had an effect, with the reason.
-    Unsure(String, Answer),
-}
-
-/// A status, headers and a body.
-#[derive(Deserialize, Serialize)]
-pub(super) struct Answer(u16, Vec<(String, String)>, Hex);
-
-impl Answer {
-    fn encode(self) -> Vec<u8> {
-        let mut response = Response::new(self.0).with_body(self.2.0);
-        response.headers = self.1;
-        response.encode()
-    }
-
-    fn cut(self) -> Vec<u8> {
-        let mut data = self.encode();
-        data.truncate(MAX_RESPONSE_BYTES);
-        data
-    }
+    /// The fields of a request's `Outcome`, and the error of a dead letter.
+    Call {
+        kind: i32,
+        code: u32,
+        data: Hex,
+        response: Hex,
+        error: Option<String>,
+    },
 }
 
 impl Ending {
+    pub(super) fn of_call(end: End) -> Self {
+        let error = failure_of(&end.outcome).map(|failure| failure.message);
+        let Outcome { kind, code, data, response, .. } = outcome_of(end);
+        Ending::Call { kind, code, data: Hex(data), response: Hex(response), error }
+    }
+
     pub(super) fn of(result: PluginResult) -> Self {
         match result {
             Ok(answer) => Ending::Done(Hex(answer)),
@@ -110,7 +102,7 @@ impl Ending {
         }
     }
 
-    /// The outcome that a node makes of it, unless it would retry.
+    /// The outcome that a node makes of it.
     pub(super) fn outcome(self, is_step: bool) -> Outcome {
         let most = if is_step { MAX_STEP_ANSWER_BYTES } else { MAX_ANSWER_BYTES };
         match self {
@@ -119,20 +111,9 @@ impl Ending {
             Ending::Refused(code, message) if is_step => Outcome::refused(code, message).for_step(),
             Ending::Refused(code, message) => Outcome::refused(code, message).without_internals(),
             Ending::Unknown(reason) => Outcome::unknown(reason),
-            Ending::Response(answer @ Answer(200..300, ..)) => match answer.encode() {
-                data if data.len() <= MAX_RESPONSE_BYTES => Outcome::done(data),
-                _ => Outcome::answer_not_kept(),
-            },
-            Ending::Response(answer @ Answer(400..500, ..)) | Ending::Declined(answer) => {
-                Outcome::refused(answer.0.into(), answer.cut())
-            }
-            Ending::Response(answer) => {
-                Ending::Unsure(format!("the endpoint answered {}", answer.0), answer)
-                    .outcome(is_step)
-            }
-            Ending::Unsure(reason, answer) => {
-                let mut outcome = Outcome::unknown(reason);
-                outcome.response = answer.cut().into();
+            Ending::Call { kind, code, data, response, .. } => {
+                let mut outcome = Outcome::done(data.0);
+                (outcome.kind, outcome.code, outcome.response) = (kind, code, response.0);
                 outcome
             }
         }

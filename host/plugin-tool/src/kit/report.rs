@@ -1,7 +1,7 @@
 //! The result and the output of one action of a test.
 
 use raft_kv_proto::object::ObjectError;
-use raft_kv_sandbox::{Events, LogLine, PluginFailure, PluginResult};
+use raft_kv_sandbox::{Events, FailureKind, LogLine, PluginFailure, PluginResult};
 use raft_kv_topology::fuel_advice::{self, ANY_ACTIVATION};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -46,15 +46,20 @@ impl Report {
     /// The first failure counts. `context` precedes its message.
     pub(super) fn fail(&mut self, context: &str, failure: &PluginFailure) {
         let is_named = |error: &ObjectError<'_>| !error.name.contains(' ');
-        let (code, status, message) =
-            match ObjectError::of(failure.code, &failure.message).filter(is_named) {
-                Some(error) => (error.name.to_owned(), error.status, error.message),
-                None => (failure.kind.to_string().replace(' ', "_"), 500, &*failure.message),
-            };
+        let (code, status, message) = match ObjectError::of(failure.code, &failure.message)
+            .filter(is_named)
+        {
+            Some(error) => (error.name, error.status, error.message),
+            None if failure.kind == FailureKind::Failed => ("plugin_error", 409, &*failure.message),
+            None => ("plugin_error", 500, &*failure.message),
+        };
+        let fault = (failure.kind != FailureKind::Failed)
+            .then(|| failure.kind.to_string().replace(' ', "_"));
         let mut message = format!("{context}{message}");
         fuel_advice::add(&mut message, None, || ANY_ACTIVATION.to_owned());
-        self.failure
-            .get_or_insert_with(|| json!({ "code": code, "status": status, "message": message }));
+        self.failure.get_or_insert_with(
+            || json!({ "code": code, "status": status, "message": message, "fault": fault }),
+        );
     }
 
     pub(super) fn emit(&mut self, events: &Events) {

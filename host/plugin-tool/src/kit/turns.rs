@@ -32,13 +32,13 @@ impl Turns {
         Turns { residents, asked: VecDeque::new(), counts: BTreeMap::new() }
     }
 
-    /// The outcome for the letter's callback, if it needs one, and whether that stops requests.
+    /// The outcome for the letter's callback, if it needs one.
     pub(super) fn take(
         &mut self,
         (executor, module, limits): (&mut Executor, &PluginModule, Limits),
         (letter, call): (&Outgoing, Call),
         storage: &mut MemoryStorage,
-    ) -> Result<Option<(Outcome, bool)>> {
+    ) -> Result<Option<Outcome>> {
         let (run, residents) = (&letter.payload, &self.residents);
         let count = *self.counts.entry(run.clone()).and_modify(|count| *count += 1).or_insert(1);
         let mut take =
@@ -66,11 +66,11 @@ impl Turns {
             taken = fault;
         }
         Ok(match taken {
-            Taken::Decided { decision, recalls, .. } => Some((Outcome::done(decision), recalls)),
+            Taken::Decided { decision, .. } => Some(Outcome::done(decision)),
             Taken::Fault(cause) => {
                 // Its next turn is checked too.
                 self.counts.insert(run.clone(), 1);
-                Some((Outcome::refused(INTERNAL, cause), false))
+                Some(Outcome::refused(INTERNAL, cause))
             }
             _ => None,
         })

@@ -14,10 +14,10 @@ use std::{
 use serde_json::{Value, json};
 
 use super::{
-    BuildError, DEBIAN_RUSTC, ENTROPY, PROFILE, Toolchain, gather, has_package_settings, lock,
-    project_in, read_crate, source_hash, unreadable, work_folder,
+    BuildError, CheckedCopy, Crate, DEBIAN_RUSTC, ENTROPY, PROFILE, Toolchain, gather,
+    has_package_settings, lock, project_in, read_crate, source_hash, unreadable, work_folder,
 };
-use crate::bench::native::PROGRAM;
+use crate::{bench::native::PROGRAM, slips};
 
 /// A line of the macro behind `plugin!`, in every SDK from 0.2.0 on.
 const ANCHOR: &str = "const _: () = is_a_state_machine::<$machine>();";
@@ -45,7 +45,7 @@ exec "$@"
 /// If there is no compiler, or the project does not compile for this machine.
 pub fn build(folder: &Path, program: &Path) -> Result<(), BuildError> {
     let folder = project_in(folder)?;
-    let library = read_crate(&folder.join("Cargo.toml"))?.library;
+    let Crate { library, root, .. } = read_crate(&folder.join("Cargo.toml"))?;
     let toolchain = Toolchain::find().ok_or(BuildError::NoToolchain)?;
     let rustc = if toolchain.is_debian { DEBIAN_RUSTC } else { "rustc" };
     let cargo = || {
@@ -83,6 +83,7 @@ pub fn build(folder: &Path, program: &Path) -> Result<(), BuildError> {
     compile.envs(PROFILE.map(|(key, value)| (format!("CARGO_PROFILE_RELEASE_{key}"), value)));
     // A panic fails one call, as in the module.
     compile.env("CARGO_PROFILE_RELEASE_PANIC", "unwind").env("CARGO_ENCODED_RUSTFLAGS", ENTROPY);
+    let _copy = CheckedCopy::attach(&mut compile, &folder, &slips::read(&root), "build")?;
     output(compile.env("RAFTKV_SOURCE_HASH", source_hash(&folder)?))?;
 
     let archive = work.join(host).join(format!("release/lib{library}.a"));

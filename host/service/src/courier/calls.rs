@@ -2,46 +2,63 @@
 //! failing delays no other. A call that waits has a [`Seat`] in memory, and nothing else.
 
 use std::{
+    convert::Infallible,
+    future::pending,
     slice,
-    sync::Arc,
+    sync::{Arc, atomic::AtomicBool},
     time::{Duration, Instant},
 };
 
 use raft_kv_engine::ShardReader;
-use raft_kv_sdk::http::Response;
+use raft_kv_sdk::http::{
+    Request, Response,
+    calls::{Again, Attempts, KEY_LASTS_MS, LONGEST_PAUSE, pause_after},
+};
 use raft_kv_topology::{
-    mail::{Letter, MAX_ANSWER_BYTES, Order, Outcome, OutcomeKind, Settle, letter_key},
+    mail::{
+        FirstAttempt, Letter, MAX_ANSWER_BYTES, Order, Outcome, OutcomeKind, Settle,
+        first_attempt_key, letter_key,
+    },
     meta::Grantee,
 };
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, Semaphore},
-    time::timeout,
+    time::{sleep, timeout},
 };
 
 use super::{
     Trouble,
-    plan::{ChannelId, Flight, pause},
+    first_attempt::LONG_WAIT,
+    plan::{ChannelId, Flight, spread},
     proposing::{Holds, Passage, Stage},
     shard::Courier,
 };
-use crate::endpoints::{Again, Attempts, Party, Room, Seat, Turn};
+use crate::endpoints::{Party, Room, Seat, Turn, calls::outcome_of};
 
 /// The short answers that a keyspace's calls may keep for their callbacks. Beyond them no request begins.
 pub(super) const UNSETTLED_BYTES: usize = 32 << 20;
-const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
-pub(super) const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
 pub(super) struct Call {
     endpoint: String,
-    id: ChannelId,
-    number: u64,
+    pub(super) id: ChannelId,
+    pub(super) number: u64,
     hops: u32,
     passage: Passage,
     party: Party,
-    attempts: Attempts,
+    pub(super) attempts: Attempts,
+    /// Whether an order that calls it untried was proposed, and may still be applied.
+    pub(super) may_be_noted: AtomicBool,
     wake: Arc<Notify>,
     answered: Option<Box<Answered>>,
     seat: Seat,
+}
+
+/// What its shard has of a call.
+pub(super) struct Stored {
+    pub(super) letter: Letter,
+    is_recalled: bool,
+    /// No attempt began earlier. None if none has.
+    pub(super) earliest_ms: Option<u64>,
 }
 
 /// An outcome that has yet to be settled.
@@ -103,10 +120,16 @@ impl Courier {
     ) -> Option<Call> {
         let wake =
             self.desk.plan.lock().calls.add((id.0, letter.number), letter.sent_ms, &letter.from)?;
-        let is_inherited = was_tried || self.is_inherited(id, letter.number);
+        let request = Request::decode(&letter.key, &letter.payload);
+        let terms = request.map(|mut it| it.take_terms(letter.sent_ms)).unwrap_or_default();
         let lineage = self.node.machine.shard(self.desk.group).map(|it| it.record().lineage);
         let restored = lineage.filter(|lineage| lineage.restored_from.is_some());
         let restored_ms = restored.map(|lineage| lineage.generation.founded_ms());
+        // The history that was lost may have used the key.
+        let may_be_repeat = (letter.has_cause || terms.key.is_some())
+            && restored_ms.is_some_and(|it| letter.sent_ms < it + KEY_LASTS_MS);
+        let mut attempts = Attempts::new(&terms, letter.sent_ms, letter.takes_response);
+        attempts.is_inherited = was_tried || may_be_repeat || self.is_inherited(id, letter.number);
         Some(Call {
             endpoint: letter.to.name.clone(),
             id: id.clone(),
@@ -114,14 +137,15 @@ impl Courier {
             hops: letter.hops,
             passage: if letter.token.is_empty() { Passage::Free } else { Passage::Own },
             party: Party::of(self.desk.keyspace, letter, was_tried),
-            attempts: Attempts::of(letter, is_inherited, restored_ms),
+            attempts,
+            may_be_noted: AtomicBool::new(false),
             wake,
             answered: None,
             seat,
         })
     }
 
-    fn is_inherited(&self, id: &ChannelId, number: u64) -> bool {
+    pub(super) fn is_inherited(&self, id: &ChannelId, number: u64) -> bool {
         let shard = self.node.machine.shard(self.desk.group);
         shard.is_none_or(|shard| shard.mailbox().is_inherited(id.0, number))
     }
@@ -147,6 +171,7 @@ impl Courier {
             let left = call.attempts.time_left(self.node.raft.unix_ms()).filter(|_| is_timed);
             let (trouble, wait) = match setback {
                 Setback::Closed(error) => {
+                    Box::pin(self.note_untried(&call)).await;
                     self.desk.plan.lock().calls.note_closed(key, &call.endpoint, &error);
                     (None, LONGEST_PAUSE)
                 }
@@ -157,7 +182,7 @@ impl Courier {
                 Setback::Other(trouble) => (Some(trouble), Duration::ZERO),
             };
             let failures = trouble.map_or(0, |it| self.desk.plan.lock().calls.note(key, it));
-            let wait = wait.max(pause(failures, SHORTEST_PAUSE, LONGEST_PAUSE));
+            let wait = wait.max(spread(pause_after(failures)));
             if !self.rest(&mut call, left.map_or(wait, |left| left.min(wait))).await {
                 break;
             }
@@ -183,9 +208,11 @@ impl Courier {
 
     /// Its steps are boxed, so that a call that waits is small.
     async fn advance(&self, call: &mut Call) -> Result<(), Setback> {
-        if call.answered.is_none() {
+        while call.answered.is_none() {
             let turn = self.await_turn(call).await?;
-            Box::pin(self.ask(call, turn)).await?;
+            if !Box::pin(self.ask(call, turn)).await? {
+                break;
+            }
         }
         Box::pin(self.settle_call(call)).await
     }
@@ -205,8 +232,18 @@ impl Courier {
             let share = || self.share_of_rate(name);
             self.node.endpoints.turn(name, (call.party, &call.attempts), share).await.map(Box::new)
         };
-        let turn = timeout(left.unwrap_or(Duration::MAX), turn).await;
-        turn.ok().transpose().map_err(Setback::Closed)
+        let noting = async {
+            sleep(LONG_WAIT).await;
+            Box::pin(self.note_untried(call)).await;
+            pending::<Infallible>().await
+        };
+        tokio::select! {
+            biased;
+            turn = timeout(left.unwrap_or(Duration::MAX), turn) => {
+                turn.ok().transpose().map_err(Setback::Closed)
+            }
+            never = noting => match never {},
+        }
     }
 
     /// The part that this node leads of the shards that may call an endpoint.
@@ -221,15 +258,23 @@ impl Courier {
         f64::from(led.max(1)) / f64::from(all.max(1))
     }
 
-    /// Makes one request, or gives up. The call stays unanswered only if its letter is gone.
-    async fn ask(&self, call: &mut Call, turn: Option<Box<Turn>>) -> Result<(), Setback> {
-        let Some(letter) = self.letter_of(call).await? else { return Ok(()) };
+    /// Makes one request, or gives up. False if the call's letter is gone. The call also stays unanswered if it has
+    /// no turn, and its stored first attempt leaves it time.
+    async fn ask(&self, call: &mut Call, turn: Option<Box<Turn>>) -> Result<bool, Setback> {
+        let Some(letter) = self.letter_of(call).await? else { return Ok(false) };
         let room = self.node.unsettled.of(self.desk.keyspace);
         let Ok(mut short) = room.try_acquire_many_owned(MAX_ANSWER_BYTES as u32) else {
             return Err("the answers of earlier calls wait for their callbacks".to_owned().into());
         };
-        let (attempts, clock) = (&mut call.attempts, || self.node.raft.unix_ms());
-        attempts.is_inherited |= self.is_inherited(&call.id, call.number);
+        let clock = || self.node.raft.unix_ms();
+        call.attempts.is_inherited |= self.is_inherited(&call.id, call.number);
+        if call.attempts.time_left(clock()) != Some(Duration::ZERO) {
+            if turn.is_none() {
+                return Ok(true);
+            }
+            Box::pin(self.note_attempt(call, &letter)).await?;
+        }
+        let attempts = &mut call.attempts;
         let mut outcome = match turn {
             Some(turn) if attempts.time_left(clock()) != Some(Duration::ZERO) => {
                 self.check_open(&call.endpoint).map_err(Setback::Closed)?;
@@ -237,7 +282,7 @@ impl Courier {
             }
             _ => {
                 let trouble = self.desk.plan.lock().trouble_of(call.id.0, &letter);
-                attempts.expired(trouble.as_ref().map(|it| &*it.error))
+                outcome_of(attempts.expired(trouble.as_ref().map(|it| &*it.error)))
             }
         };
         if letter.is_step
@@ -253,7 +298,7 @@ impl Courier {
             settle.stream = letter.stream.to_vec().into();
             Box::new(Answered { settle, holds: None, _memory: [short, long] })
         });
-        Ok(())
+        Ok(true)
     }
 
     async fn settle_call(&self, call: &mut Call) -> Result<(), Setback> {
@@ -282,18 +327,31 @@ impl Courier {
         Err(Setback::Other(trouble.unwrap_or_else(|| Trouble::new(&"its shard is busy"))))
     }
 
-    /// Also notes whether its run has recalled it.
+    /// Also notes whether its run has recalled it, and when it was first attempted.
     async fn letter_of(&self, call: &mut Call) -> Result<Option<Letter>, String> {
-        let (slot, key) = (call.id.0, letter_key(&call.id.1, call.number));
-        let read = move |reader: &ShardReader| {
-            let Some(letter) = reader.mail_row(slot, &key)? else { return Ok((None, false)) };
-            reader.is_recalled(slot, &letter).map(|is_recalled| (Some(letter), is_recalled))
-        };
-        let (letter, is_recalled) = self.node.read(self.desk.group, read).await?;
-        if is_recalled {
+        let Some(stored) = self.stored(call).await? else { return Ok(None) };
+        if stored.is_recalled {
             call.attempts.recall();
         }
-        Ok(letter)
+        call.attempts.inherited_ms = stored.earliest_ms;
+        Ok(Some(stored.letter))
+    }
+
+    pub(super) async fn stored(&self, call: &Call) -> Result<Option<Stored>, String> {
+        let (slot, key) = (call.id.0, letter_key(&call.id.1, call.number));
+        let shard = self.node.machine.shard(self.desk.group);
+        let generation = shard.ok_or("its shard has moved")?.record().lineage.generation.0;
+        let read = move |reader: &ShardReader| {
+            let Some(letter) = reader.mail_row::<Letter>(slot, &key)? else { return Ok(None) };
+            let first = reader.mail_row(slot, &first_attempt_key(letter.number))?;
+            let earliest_ms = FirstAttempt::earliest_ms(first, &letter, generation);
+            Ok(Some(Stored {
+                is_recalled: reader.is_recalled(slot, &letter)?,
+                earliest_ms,
+                letter,
+            }))
+        };
+        self.node.read(self.desk.group, read).await
     }
 }
 

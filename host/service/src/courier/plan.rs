@@ -101,14 +101,14 @@ pub(super) struct Parcel {
     pub(super) release: Option<Release>,
 }
 
-/// The pause after some failures in a row.
-pub(super) fn pause(attempts: u32, shortest: Duration, longest: Duration) -> Duration {
-    let pause = shortest.saturating_mul(1 << attempts.saturating_sub(1).min(20)).min(longest);
+/// Shortens a pause at random, so that retries do not come in step.
+pub(super) fn spread(pause: Duration) -> Duration {
     pause.mul_f64(0.75 + rand::random::<f64>() / 4.0)
 }
 
 fn resume_at(trouble: &Trouble) -> Instant {
-    Instant::now() + pause(trouble.attempts, Duration::from_millis(10), LONGEST_PAUSE)
+    let pause = Duration::from_millis(10 << trouble.attempts.saturating_sub(1).min(20));
+    Instant::now() + spread(pause.min(LONGEST_PAUSE))
 }
 
 impl Plan {

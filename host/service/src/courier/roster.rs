@@ -10,10 +10,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use raft_kv_sdk::http::calls::LONGEST_PAUSE;
 use raft_kv_storage::Slot;
 use tokio::sync::Notify;
 
-use super::{Trouble, calls::LONGEST_PAUSE, plan::ChannelId};
+use super::{Trouble, plan::ChannelId};
 
 /// `Retry-After` delays a pass for at most this time.
 const LONGEST_SHELF_WAIT: Duration = Duration::from_secs(600);

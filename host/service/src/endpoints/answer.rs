@@ -1,27 +1,15 @@
-//! Reads a bounded part of a response, and makes outcomes.
+//! Reads a response from the network, and turns a call's end into an outcome for the log.
 
 use std::io::Read;
 
-use bytes::Bytes;
 use flate2::read::MultiGzDecoder;
-use raft_kv_sdk::http::{Response, is_set_by_node};
+use raft_kv_sdk::{
+    http::calls::{Answer, End},
+    mail,
+};
 use raft_kv_topology::mail::Outcome;
 
 use super::Endpoint;
-
-/// Of an encoded response.
-const MAX_BYTES: usize = 256 << 10;
-const MAX_HEADER_BYTES: usize = 16 << 10;
-/// Of the headers, and again of the body, of a response that a call keeps while it waits.
-const KEPT_BYTES: usize = 1 << 10;
-/// The SDK's codes for an object's errors with status 400 and 412.
-const INVALID_REQUEST: u32 = 1_000_400;
-const GAVE_UP: u32 = 1_000_412;
-
-pub(super) struct Answer {
-    pub(super) response: Response,
-    is_cut: bool,
-}
 
 /// With `decodes`, a body in gzip is decoded.
 pub(super) async fn read(
@@ -29,71 +17,37 @@ pub(super) async fn read(
     of: &Endpoint,
     decodes: bool,
 ) -> reqwest::Result<Answer> {
-    let shown = from.headers().iter().filter(|(name, _)| is_shown(name.as_str(), of));
-    let headers = shown.map(|(name, value)| {
+    let headers = from.headers().iter().map(|(name, value)| {
         (name.as_str().to_owned(), String::from_utf8_lossy(value.as_bytes()).into_owned())
     });
-    let mut response = with_headers(from.status().as_u16(), headers, MAX_HEADER_BYTES);
-    let (room, mut is_cut) = (MAX_BYTES - response.encode().len(), false);
-    while !is_cut && let Some(chunk) = from.chunk().await? {
-        let fitting = chunk.len().min(room - response.body.len());
-        response.body.extend_from_slice(&chunk[..fitting]);
-        is_cut = fitting < chunk.len();
+    let mut answer = Answer::new(from.status().as_u16(), headers, |name| of.sets_header(name));
+    while !answer.is_cut()
+        && let Some(chunk) = from.chunk().await?
+    {
+        answer.push(&chunk);
     }
-    let coding = response.header("content-encoding").unwrap_or_default().to_ascii_lowercase();
-    if decodes && matches!(coding.trim(), "gzip" | "x-gzip") && !response.body.is_empty() {
-        let mut plain = Vec::new();
-        let read =
-            MultiGzDecoder::new(&response.body[..]).take(room as u64 + 1).read_to_end(&mut plain);
-        // What only claims to be gzip stays as it came.
-        if read.is_err() && !is_cut {
-            return Ok(Answer { response, is_cut });
-        }
-        is_cut |= plain.len() > room;
-        plain.truncate(room);
-        response.body = plain;
-        response
-            .headers
-            .retain(|(name, _)| !matches!(&**name, "content-encoding" | "content-length"));
+    if decodes {
+        answer.decode(gunzip);
     }
-    Ok(Answer { response, is_cut })
+    Ok(answer)
 }
 
-/// A response with those of the headers that fit.
-fn with_headers(
-    status: u16,
-    headers: impl Iterator<Item = (String, String)>,
-    mut room: usize,
-) -> Response {
-    let mut response = Response::new(status);
-    response.headers.extend(headers.filter(|(name, value)| {
-        room.checked_sub(name.len() + value.len()).map(|left| room = left).is_some()
-    }));
-    response
+/// Up to `most` decoded bytes, and whether they are sound.
+pub fn gunzip(body: &[u8], most: usize) -> (Vec<u8>, bool) {
+    let mut plain = Vec::new();
+    let is_sound = MultiGzDecoder::new(body).take(most as u64).read_to_end(&mut plain).is_ok();
+    (plain, is_sound)
 }
 
-/// A cookie or an echo of the operator's header would bring a credential into the log.
-fn is_shown(name: &str, endpoint: &Endpoint) -> bool {
-    matches!(name, "content-type" | "content-length")
-        || !(name == "set-cookie" || is_set_by_node(name) || endpoint.sets_header(name))
-}
-
-impl Answer {
-    pub(super) fn into_success(self) -> Outcome {
-        if self.is_cut { Outcome::answer_not_kept() } else { Outcome::done(self.response.encode()) }
-    }
-}
-
-/// Encodes the beginning of a response.
-pub(super) fn shortened(Response { status, headers, body, .. }: &Response) -> Bytes {
-    let response = with_headers(*status, headers.iter().cloned(), KEPT_BYTES);
-    response.with_body(&body[..body.len().min(KEPT_BYTES)]).encode().into_boxed_slice().into()
-}
-
-pub(crate) fn invalid_request(reason: &str) -> Outcome {
-    Outcome::refused(INVALID_REQUEST, format!("invalid_request: {reason:.300}"))
-}
-
-pub(super) fn gave_up(reason: &str) -> Outcome {
-    Outcome::refused(GAVE_UP, format!("gave_up: {reason}"))
+/// A call's end as an order carries it.
+pub fn outcome_of(End { outcome, response }: End) -> Outcome {
+    let mut outcome = match outcome {
+        mail::Outcome::Done(Some(response)) => Outcome::done(response),
+        mail::Outcome::Done(None) => Outcome::answer_not_kept(),
+        mail::Outcome::Refused(refused) => Outcome::refused(refused.code, refused.data),
+        mail::Outcome::Unknown(reason) => Outcome::unknown(reason),
+        other => unreachable!("no call ends as {other:?}"),
+    };
+    outcome.response = response.unwrap_or_default().into();
+    outcome
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, error::Error, fmt, io, iter, sync::OnceLock, time::Duration};
 
-use raft_kv_sdk::http::{Request, is_set_by_node};
+use raft_kv_sdk::http::{Request, calls::EndpointSettings, is_set_by_node};
 use raft_kv_tls::{ClientTls, Connector};
 use raft_kv_topology::mail::Letter;
 use reqwest::{
@@ -17,7 +17,6 @@ use sha2::{Digest, Sha256};
 use super::MAX_CALLS;
 use crate::Entry;
 
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_TIMEOUT: Duration = Duration::from_secs(300);
 const DEFAULT_CONCURRENCY: usize = 32;
 const DEFAULT_CALLS_IN_MEMORY: usize = 32_768;
@@ -34,12 +33,11 @@ pub struct Endpoint {
     url: Url,
     headers: HeaderMap,
     tls: Option<ClientTls>,
-    pub(super) timeout: Duration,
+    pub(super) settings: EndpointSettings,
     pub(super) concurrency: usize,
     pub(super) calls_in_memory: usize,
     /// The time between two attempts of the whole cluster.
     pub(super) interval: Option<Duration>,
-    pub(super) retry_statuses: Vec<u16>,
     /// Made for the first call.
     client: OnceLock<Result<Client, String>>,
 }
@@ -61,11 +59,10 @@ impl Endpoint {
             url: base_url(url.trim()).map_err(|rule| format!("the URL of {name} {rule}"))?,
             headers: HeaderMap::new(),
             tls: None,
-            timeout: DEFAULT_TIMEOUT,
+            settings: EndpointSettings::default(),
             concurrency: DEFAULT_CONCURRENCY,
             calls_in_memory: DEFAULT_CALLS_IN_MEMORY,
             interval: None,
-            retry_statuses: Vec::new(),
             client: OnceLock::new(),
         })
     }
@@ -109,7 +106,7 @@ impl Endpoint {
         if timeout.is_zero() || timeout > MAX_TIMEOUT {
             return Err(format!("timeout must be above 0, and at most {MAX_TIMEOUT:?}"));
         }
-        self.timeout = timeout;
+        self.settings.timeout = timeout;
         Ok(())
     }
 
@@ -143,8 +140,13 @@ impl Endpoint {
         if !(300..600).contains(&status) {
             return Err("a status to retry must be 300 to 599".into());
         }
-        self.retry_statuses.push(status as u16);
+        self.settings.retry_statuses.push(status as u16);
         Ok(())
+    }
+
+    /// Sets whether a 503 proves that the service has not acted.
+    pub fn set_trust_503(&mut self, is_trusted: bool) {
+        self.settings.trust_503 = is_trusted;
     }
 
     /// Its settings that have to agree between nodes. The others size a node.
@@ -155,9 +157,10 @@ impl Endpoint {
             .with("url", self.url.as_str())
             .with("headers", BTreeSet::from_iter(headers))
             .with("ca", trusted.map(|trusted| [trusted.cas, trusted.revoked]))
-            .with("timeout", self.timeout)
+            .with("timeout", self.settings.timeout)
             .with("rate", self.interval)
-            .with("retry-statuses", BTreeSet::from_iter(&self.retry_statuses))
+            .with("retry-statuses", BTreeSet::from_iter(&self.settings.retry_statuses))
+            .with("trust-503", self.settings.trust_503)
     }
 
     /// Whether the operator sets this header. Many servers read `_` as `-`.
@@ -174,11 +177,7 @@ impl Endpoint {
         letter: &Letter,
     ) -> Result<(reqwest::Request, bool), String> {
         let terms = wanted.take_terms(letter.sent_ms);
-        let key = match terms.key {
-            None => hex::encode(&letter.idempotency_key),
-            Some(key) if key.len() <= MAX_KEY_BYTES && key.is_ascii() => key,
-            Some(key) => hex::encode(Sha256::digest(key)),
-        };
+        let key = idempotency_key(terms.key, &letter.idempotency_key);
         let (mut url, mut target) = (self.url.clone(), wanted.path.splitn(2, '?'));
         if let Some(path) = target.next().filter(|path| !path.is_empty()) {
             url.set_path(&format!("{}{path}", self.url.path().trim_end_matches('/')));
@@ -200,8 +199,7 @@ impl Endpoint {
         let decodes = !headers.contains_key(ACCEPT_ENCODING);
         headers.entry(ACCEPT_ENCODING).or_insert(HeaderValue::from_static("identity"));
         let mut request = reqwest::Request::new(method, url);
-        *request.timeout_mut() =
-            terms.timeout_ms.map(|ms| self.timeout.min(Duration::from_millis(ms)));
+        *request.timeout_mut() = Some(self.settings.timeout_with(terms.timeout_ms));
         *request.headers_mut() = headers;
         *request.body_mut() = Some(wanted.body.into());
         Ok((request, decodes))
@@ -218,20 +216,26 @@ impl Endpoint {
                 .no_proxy()
                 .http1_only()
                 .user_agent("raft-kv")
-                .timeout(self.timeout)
+                .timeout(self.settings.timeout)
                 .pool_idle_timeout(IDLE_CONNECTIONS_STAY)
                 .pool_max_idle_per_host(self.concurrency);
-            builder.build().map_err(|error| explain(error, self.timeout))
+            builder.build().map_err(explain)
         };
         self.client.get_or_init(build).clone()
     }
 }
 
-/// The words that follow "the endpoint NAME".
-pub(super) fn explain(error: reqwest::Error, timeout: Duration) -> String {
-    if error.is_timeout() {
-        return format!("did not answer within {timeout:?}");
+/// The header's value for a request that may have a key of its own, and has `drawn` otherwise.
+pub fn idempotency_key(own: Option<String>, drawn: &[u8]) -> String {
+    match own {
+        None => hex::encode(drawn),
+        Some(key) if key.len() <= MAX_KEY_BYTES && key.is_ascii() => key,
+        Some(key) => hex::encode(Sha256::digest(key)),
     }
+}
+
+/// The words that follow "the endpoint NAME".
+pub(super) fn explain(error: reqwest::Error) -> String {
     let what = if error.is_connect() { "cannot be reached" } else { "gave no full answer" };
     let error: &(dyn Error + 'static) = &error.without_url();
     let cause = iter::successors(Some(error), |&error| cause_of(error)).last().unwrap_or(error);
@@ -262,12 +266,13 @@ fn cause_of<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'st
 /// Its settings, without the secret ones.
 impl fmt::Display for Endpoint {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { name, timeout, concurrency, retry_statuses, .. } = self;
+        let Self { name, concurrency, .. } = self;
+        let EndpointSettings { timeout, retry_statuses, trust_503, .. } = &self.settings;
         let (origin, headers) = (self.url.origin().ascii_serialization(), self.headers.len());
         write!(
             formatter,
             "{name}: {origin}, headers {headers}, timeout {timeout:?}, concurrency {concurrency}, \
-             retry-statuses {retry_statuses:?}, calls-in-memory {}",
+             retry-statuses {retry_statuses:?}, trust-503 {trust_503}, calls-in-memory {}",
             self.calls_in_memory
         )?;
         self.interval

@@ -178,6 +178,17 @@ struct Backlogs {
     keyspaces: Vec<KeyspaceBacklog>,
     /// The nodes that did not answer. The totals lack any shards that they lead.
     missing_nodes: Vec<String>,
+    /// The keyspaces in which workflow runs have failed.
+    failed_runs: Vec<FailedRuns>,
+}
+
+/// As the shards' leaders have counted them, since the last activation or their node's start.
+#[derive(Serialize, utoipa::ToSchema)]
+struct FailedRuns {
+    keyspace: String,
+    failed: u64,
+    /// The runs that are done or have failed.
+    ended: u64,
 }
 
 #[derive(Serialize, utoipa::ToSchema)]
@@ -281,12 +292,16 @@ async fn run(
 /// The totals of all keyspaces' outboxes, and why messages wait.
 #[utoipa::path(get, path = "/admin/outbox", tag = "admin", responses((status = 200, body = Backlogs)))]
 async fn list_backlogs(State(Fronts(parts)): State<Fronts>) -> Json<Backlogs> {
-    let v1::BacklogsResponse { keyspaces, missing_nodes, .. } = parts.agent.outbox.backlogs().await;
+    let v1::BacklogsResponse { keyspaces, missing_nodes, failed_runs, .. } =
+        parts.agent.outbox.backlogs().await;
     let keyspaces = keyspaces.into_iter().map(|backlog| {
         let v1::KeyspaceBacklog {
             keyspace, waiting, dead, oldest_age_ms, warnings, held_runs, ..
         } = backlog;
         KeyspaceBacklog { keyspace, waiting, dead, oldest_age_ms, warnings, held_runs }
     });
-    Json(Backlogs { keyspaces: keyspaces.collect(), missing_nodes })
+    let view =
+        |v1::FailedRuns { keyspace, failed, ended, .. }| FailedRuns { keyspace, failed, ended };
+    let failed_runs = failed_runs.into_iter().map(view).collect();
+    Json(Backlogs { keyspaces: keyspaces.collect(), missing_nodes, failed_runs })
 }

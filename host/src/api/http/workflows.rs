@@ -141,13 +141,14 @@ async fn cancel_run(State(Fronts(parts)): State<Fronts>, token: WriteId, head: P
     json(Bytes::from_static(b"null"))
 }
 
-/// Lets a held run try again now. A repeat does no harm.
+/// Lets a held run try again now, or resumes a failed one. A repeat does no harm.
 #[utoipa::path(
     post, path = "/objects/{object}/workflows/{run}/retry", tag = "objects",
     params(Target, ("run" = String, Path), Address),
     responses(
-        (status = 200, body = Object, description = "`retried` is false if the run has ended."),
+        (status = 200, body = Object, description = "`retried` is false if the run is done or cancelled."),
         (status = 404, body = ErrorBody),
+        (status = 412, body = ErrorBody, description = "The failed run cannot be resumed."),
     )
 )]
 async fn retry_run(State(Fronts(parts)): State<Fronts>, head: Parts) -> Answer {

@@ -16,7 +16,7 @@ use crate::ingress::toml_file::{self, Fault, Value, at, cas, number, string, tab
 const MAX_ENDPOINTS: usize = 256;
 const SHAPE: &str = "write each endpoint as a table [endpoints.NAME] with a line url = \"…\"";
 const KEYS: &str = "unknown key: an endpoint has url, headers, ca, timeout, concurrency, rate, \
-                    calls-in-memory and retry-statuses";
+                    calls-in-memory, retry-statuses and trust-503";
 
 #[derive(Default)]
 pub(super) struct File {
@@ -104,6 +104,11 @@ fn set(endpoint: &mut Endpoint, key: &str, value: &Value<'_>) -> Result<(), Faul
             statuses
                 .iter()
                 .try_for_each(|one| endpoint.add_retry_status(number(one)?).map_err(here))
+        }
+        "trust-503" | "trust_503" => {
+            let is_trusted = value.get_ref().as_bool();
+            endpoint.set_trust_503(is_trusted.ok_or_else(|| at(value, "write true or false"))?);
+            Ok(())
         }
         _ => Err(at(value, KEYS)),
     }

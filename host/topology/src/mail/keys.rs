@@ -6,6 +6,7 @@
 //! 'm' | stream (16) | channel                             a mark, at the target
 //! 'm' | 0 (16) | first byte of a key                      the keys of messages that have run, at the target
 //! 'o' | scope (1) | name | 0 | bucket (2) | number (8)    a waiting letter
+//! 't' | number (8)                                        a call's first attempt; no backup has it
 //! ```
 //! A *channel* is a letter's key without its number.
 
@@ -19,6 +20,10 @@ pub const OUTBOX: [&[u8]; 2] = [b"o", b"p"];
 
 pub fn dead_key(number: u64) -> Vec<u8> {
     [DEAD_LETTERS[0], &number.to_be_bytes()].concat()
+}
+
+pub fn first_attempt_key(number: u64) -> Vec<u8> {
+    [&b"t"[..], &number.to_be_bytes()].concat()
 }
 
 pub fn letter_key(channel: &[u8], number: u64) -> Vec<u8> {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::{Enumeration, Message, Oneof};
 use raft_lite::{Command, Rejection, planted};
 
-use super::{Failure, Host, Letter, Outcome};
+use super::{Failure, Host, Letter, NoteAttempt, Outcome};
 use crate::{KeyspaceId, Slot};
 
 /// The `protocol` of a [`Command`] that holds an [`Order`]. No request can make one.
@@ -19,6 +19,8 @@ pub enum Order {
     Settle(Settle),
     #[prost(message, tag = "5")]
     Mend(Mend),
+    #[prost(message, tag = "6")]
+    NoteAttempt(NoteAttempt),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -28,7 +30,7 @@ struct Envelope {
     keyspace: u64,
     #[prost(bool, tag = "2")]
     measures: bool,
-    #[prost(oneof = "Order", tags = "3, 4, 5")]
+    #[prost(oneof = "Order", tags = "3, 4, 5, 6")]
     order: Option<Order>,
 }
 
@@ -75,6 +77,7 @@ impl Order {
             Order::Deliver(deliver) => deliver.apply(host),
             Order::Settle(settle) => settle.apply(host),
             Order::Mend(mend) => mend.apply(host),
+            Order::NoteAttempt(note) => note.apply(host),
         }
     }
 }

@@ -5,8 +5,8 @@ use prost::Message;
 use raft_lite::planted;
 
 use super::{
-    FOREIGN_BUCKETS, FREE_HOPS, HEAD_KEY, Head, Lane, Letter, MAX_DESTINATIONS, Rows, Scope,
-    letter_key,
+    Destination, FOREIGN_BUCKETS, FREE_HOPS, FirstAttempt, HEAD_KEY, Head, Lane, Letter,
+    MAX_DESTINATIONS, Rows, Scope, letter_key,
 };
 use crate::slot_of;
 
@@ -36,34 +36,60 @@ pub enum NotSent {
     TooManyDestinations = 4,
 }
 
+impl Head {
+    /// Counts a letter of this size if there is room for it, and gives its hops.
+    pub fn admit(
+        &mut self,
+        to: &Destination,
+        size: u64,
+        mut hops: u32,
+        (most_letters, most_bytes): (u64, u64),
+    ) -> Result<u32, NotSent> {
+        let known = self.lanes.iter().position(|lane| lane.to == *to);
+        let named = self.lanes.iter().filter(|lane| !lane.to.name.is_empty()).count();
+        if named + usize::from(known.is_none() && !to.name.is_empty()) > MAX_DESTINATIONS {
+            return Err(NotSent::TooManyDestinations);
+        }
+        let (letters, bytes) =
+            known.map_or((0, 0), |place| (self.lanes[place].letters, self.lanes[place].bytes));
+        if letters >= most_letters || bytes >= most_bytes {
+            // Handlers that found each other's outboxes full would lose work that was accepted.
+            if hops == 0 || planted("handler finds its outbox full") {
+                return Err(NotSent::Full);
+            }
+            hops = hops.max(FREE_HOPS + 1);
+        }
+        let lane = Lane { to: to.clone(), letters: letters + 1, bytes: bytes + size };
+        match known {
+            Some(place) => self.lanes[place] = lane,
+            None => self.lanes.push(lane),
+        }
+        Ok(hops)
+    }
+
+    /// Stops counting a letter of this size.
+    pub fn release(&mut self, to: &Destination, size: u64) {
+        if let Some(lane) = self.lanes.iter_mut().find(|lane| lane.to == *to) {
+            lane.letters = lane.letters.saturating_sub(1);
+            lane.bytes = lane.bytes.saturating_sub(size);
+        }
+        self.lanes.retain(|lane| lane.letters > 0);
+    }
+}
+
 /// Appends a letter, and gives its number. The caller sets its destination, contents and hops, and for the own
 /// keyspace its bucket.
 pub fn send<R: Rows>(
     rows: &mut R,
     mut letter: Letter,
     sender: Sender,
-    (most_letters, most_bytes): (u64, u64),
+    allowance: (u64, u64),
 ) -> Result<Result<u64, NotSent>, R::Error> {
     let mut head: Head = rows.read(HEAD_KEY)?.unwrap_or_default();
-    let known = head.lanes.iter().position(|lane| lane.to == letter.to);
-    let place = known.unwrap_or_else(|| {
-        head.lanes.push(Lane { to: letter.to.clone(), letters: 0, bytes: 0 });
-        head.lanes.len() - 1
-    });
-    if head.lanes.iter().filter(|lane| !lane.to.name.is_empty()).count() > MAX_DESTINATIONS {
-        return Ok(Err(NotSent::TooManyDestinations));
-    }
-    let lane = &mut head.lanes[place];
-    // Handlers that found each other's outboxes full would lose work that was accepted.
-    let is_new_work = letter.hops == 0 || planted("handler finds its outbox full");
-    if lane.letters >= most_letters || lane.bytes >= most_bytes {
-        if is_new_work {
-            return Ok(Err(NotSent::Full));
-        }
-        letter.hops = letter.hops.max(FREE_HOPS + 1);
-    }
-    lane.letters += 1;
-    lane.bytes += letter.size();
+    letter.hops = match head.admit(&letter.to, letter.size(), letter.hops, allowance) {
+        Ok(hops) => hops,
+        Err(reason) => return Ok(Err(reason)),
+    };
     let (for_stream, for_key) = sender.entropy.split_at(16);
     let is_outdated = head.generation != sender.generation && !planted("stream outlives a restore");
     if head.stream.is_empty() || is_outdated {
@@ -88,13 +114,8 @@ pub fn send<R: Rows>(
 /// Removes a waiting letter.
 pub(super) fn remove<R: Rows>(rows: &mut R, letter: &Letter) -> Result<(), R::Error> {
     rows.set(&letter_key(&letter.channel(), letter.number), None);
-    change_head(rows, |head| {
-        if let Some(lane) = head.lanes.iter_mut().find(|lane| lane.to == letter.to) {
-            lane.letters = lane.letters.saturating_sub(1);
-            lane.bytes = lane.bytes.saturating_sub(letter.size());
-        }
-        head.lanes.retain(|lane| lane.letters > 0);
-    })
+    FirstAttempt::remove(rows, letter)?;
+    change_head(rows, |head| head.release(&letter.to, letter.size()))
 }
 
 pub(super) fn change_head<R: Rows>(

@@ -107,7 +107,7 @@ impl Mend {
 }
 
 /// After a loss of writes, a letter of another stream may have the number.
-fn waiting<H: Host>(
+pub(super) fn waiting<H: Host>(
     host: &mut H,
     stream: &[u8],
     channel: &[u8],

@@ -51,7 +51,7 @@ impl Interface {
         });
         document["paths"][format!("/ks/{keyspace}/objects/{{key}}/workflows/{{name}}/retry")]["post"] = json!({
             "operationId": "objects.runs.retry",
-            "description": "Lets a held run try again now. `retried` is false if it has ended.",
+            "description": "Lets a held run try again now, or resumes a failed one. `retried` is false if it is done or cancelled.",
             "parameters": [key(), name, of_type],
             "responses": responses(&record(json!({ "retried": { "type": "boolean" } }))),
         });

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod applications;
+mod enums;
 mod generate;
 mod interface;
 mod pending;

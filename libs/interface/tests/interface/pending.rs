@@ -142,3 +142,25 @@ fn public_methods_and_test_kits_get_a_break_only_for_work_that_waits() {
         assert_found(&found, expected);
     }
 }
+
+#[test]
+fn a_result_is_converted_in_parents_or_the_switch_breaks() {
+    let [older_sdk, present] = [false, true].map(|in_parents| {
+        version(|json| {
+            json["layout"] = 2.into();
+            json["steps"] = json!([{"layout": 2, "up": [], "down": []}]);
+            json["pending"] = json!([{"layout": 2, "of": "", "part": "result", "name": "hold", "argument": "", "inParents": in_parents}]);
+        })
+    });
+    let (first, without_step) = (version(|_| ()), version(|json| json["layout"] = 3.into()));
+    assert_found(&first.breaks_in(&present), &[]);
+    assert_found(&first.breaks_in(&older_sdk), &["not in the runs that await it"]);
+    assert_found(&older_sdk.breaks_in(&older_sdk), &[]);
+    assert_found(&older_sdk.breaks_in(&present), &["sends to a parent unconverted"]);
+    assert_found(&present.breaks_in(&without_step), &["would misread"]);
+    let refuses = |message: &[u8]| [&first, &present].map(|one| one.refuses_result(message));
+    assert_eq!(
+        [refuses(b"$ended []\n1"), refuses(b"$layout 2 $ended []\n1")],
+        [[false; 2], [true, false]]
+    );
+}

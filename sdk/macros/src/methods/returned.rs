@@ -12,7 +12,6 @@ use crate::{private, probe, refuse};
 pub(super) struct Returned {
     /// The type with its implementation of the SDK's `Returned`.
     path: Tokens,
-    is_tagged: Tokens,
     span: Span,
 }
 
@@ -33,17 +32,13 @@ impl Returned {
         };
         let (private, is_result, span) = (private(), probe::fact(&kind, "IS_RESULT"), kind.span());
         let path = quote_spanned!(span=> <#kind as #private::Returned<#is_result, #is_tagged>>);
-        Ok(Self { path, is_tagged, span })
+        Ok(Self { path, span })
     }
 
     /// Turns a returned value into a `Result`.
-    pub(super) fn convert(&self, value: Tokens, writes: bool) -> Tokens {
+    pub(super) fn convert(&self, value: Tokens) -> Tokens {
         let path = &self.path;
-        quote!(#path::outcome(#value, #writes))
-    }
-
-    pub(super) fn warning(&self) -> Tokens {
-        probe::warn_if(self.is_tagged.clone(), "error_as_data", self.span)
+        quote!(#path::outcome(#value))
     }
 }
 

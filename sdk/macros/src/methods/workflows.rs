@@ -1,11 +1,8 @@
 //! `#[workflow]`: the function that replays a type's workflows, and the trait by which methods start them.
 
-use proc_macro2::{Group, TokenStream as Tokens, TokenTree};
+use proc_macro2::{TokenStream as Tokens, TokenTree};
 use quote::{format_ident, quote};
-use syn::{
-    AngleBracketedGenericArguments, FnArg, Ident, ImplItemFn, ItemImpl, LitStr, Token, Type,
-    parse::{ParseStream, Parser},
-};
+use syn::{FnArg, Ident, ImplItemFn, ItemImpl, Type};
 
 use super::{Method, arguments, last_name};
 use crate::{private, refuse};
@@ -54,7 +51,7 @@ pub(super) fn members(block: &ItemImpl, workflows: &[Method]) -> Option<Tokens> 
     let arms = workflows.iter().map(|workflow| {
         let (Method { ident, name, outcome, .. }, names) = (workflow, workflow.names());
         let types = workflow.arguments.iter().map(|(_, kind)| kind);
-        let result = outcome.convert(quote!(future.await), true);
+        let result = outcome.convert(quote!(future.await));
         quote! {
             #name => {
                 let wf = ::raft_kv_sdk::object::workflow::Workflow::__new::<Self>(&[#(#names),*]);
@@ -139,35 +136,7 @@ pub(super) fn describe(workflow: &Method) -> Tokens {
     }
 }
 
-/// Describes the literal names in `.signal("..")`. Their types may be local or inferred, so each counts as having
-/// numbers, unless it is written as one of three that have none.
-pub(super) fn signals(code: Tokens) -> Tokens {
-    let (tokens, mut found) = (Vec::from_iter(code), Tokens::new());
-    for (at, token) in tokens.iter().enumerate() {
-        match token {
-            TokenTree::Group(group) => found.extend(signals(group.stream())),
-            TokenTree::Ident(name) if name == "signal" => {
-                let rest = Tokens::from_iter(tokens[at + 1..].iter().cloned());
-                if let Ok((name, may_have_numbers)) = signal.parse2(rest) {
-                    found.extend(quote!(description.signal(#name, #may_have_numbers);));
-                }
-            }
-            _ => {}
-        }
-    }
-    found
-}
-
-/// Parses all that follows the word `signal`.
-fn signal(input: ParseStream<'_>) -> syn::Result<(LitStr, bool)> {
-    let generics = input.peek(Token![::]).then(|| input.parse::<AngleBracketedGenericArguments>());
-    let kind = generics.transpose()?.map(|generics| generics.args);
-    let name = syn::parse2(input.parse::<Group>()?.stream())?;
-    input.parse::<Tokens>()?;
-    Ok((name, !["bool", "String", "()"].contains(&&*quote!(#kind).to_string())))
-}
-
-/// `cx.start`, `cx.signal` and `cx.cancel`.
+/// `cx.start`, `cx.signal`, `cx.cancel` and `cx.forget`.
 pub(super) fn starter(
     object: &Type,
     ident: &Ident,
@@ -218,6 +187,11 @@ pub(super) fn starter(
             /// Asks the run to stop. `false` if it has ended.
             fn cancel(&self, run: &str) -> bool {
                 #private::workflow::in_method(#private::workflow::cancel(run))
+            }
+
+            /// Removes an ended run, so that its name can be started again. `false` if it is running or unknown.
+            fn forget(&self, run: &str) -> bool {
+                #private::workflow::in_method(#private::workflow::forget(run))
             }
         }
 

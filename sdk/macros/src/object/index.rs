@@ -59,14 +59,27 @@ impl Parse for Index {
 
 impl Index {
     /// The name of its method.
-    pub fn reader(&self, field: &Ident) -> Ident {
+    fn reader(&self, field: &Ident) -> Ident {
         format_ident!("{}_by_{}", field.unraw(), self.name, span = self.name.span())
     }
 
-    pub fn warnings(&self) -> impl Iterator<Item = Tokens> {
-        self.members.iter().map(|Member { name, kind, .. }| {
-            probe::warn_if(probe::fact(kind, "IS_MISORDERED"), "order_by_name", name.span())
-        })
+    /// Items that do not compile if it would order an enum differently from `<`. They are lints, so that
+    /// `#[allow(deprecated)]` among `around` accepts the order.
+    pub fn checks(&self, around: [&[syn::Attribute]; 2]) -> Tokens {
+        let applies = |attribute: &&syn::Attribute| {
+            ["allow", "cfg"].iter().any(|name| attribute.path().is_ident(name))
+        };
+        let attributes = Vec::from_iter(around.into_iter().flatten().filter(applies));
+        let checks = self.members.iter().map(|Member { name, kind, .. }| {
+            let (private, is_misordered) = (private(), probe::fact(kind, "IS_MISORDERED"));
+            let check = Ident::new("order_by_name", name.span());
+            quote! {
+                #[deny(deprecated)]
+                #(#attributes)*
+                const _: fn() = #private::probe::Misordered::<#is_misordered>::#check;
+            }
+        });
+        checks.collect()
     }
 
     /// Its definition and its method. `table` is the field's stored name.

@@ -32,6 +32,11 @@ impl Sortable for chrono::DateTime<chrono::Utc> {
     const IS_TIME: bool = true;
 }
 
+#[cfg(feature = "jiff")]
+impl Sortable for jiff::Timestamp {
+    const IS_TIME: bool = true;
+}
+
 /// A bound in an index with the members `M`: a value of the first, or a tuple of the first ones.
 pub trait IndexPrefix<M>: Serialize {}
 

@@ -3,7 +3,7 @@
 //! workflow's step has the same bytes under each version.
 //!
 //! If a step down would lose something, the arguments name that step's layout. Older versions refuse that member
-//! as an unknown argument, which holds the message while an activation lasts.
+//! as an unknown argument, which holds the message while an activation lasts. A child's result travels in the same way.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -38,7 +38,7 @@ fn by_layout(all: &[Conversion]) -> impl DoubleEndedIterator<Item = &[Conversion
 }
 
 fn cross(conversions: &[Conversion], is_up: bool, arguments: &[u8]) -> Result<Vec<u8>, String> {
-    Pass { conversions, is_up }.arguments(conversions[0].name, arguments)
+    Pass { conversions, of: conversions[0].of, is_up }.arguments(conversions[0].name, arguments)
 }
 
 /// The order of members does not count. Parsed values alone would not tell long integers apart.
@@ -66,6 +66,57 @@ pub(in crate::object) fn outgoing<'m>(to: Destination<'_>, message: &'m [u8]) ->
         arguments = older;
     }
     [method, b" ", &arguments].concat().into()
+}
+
+fn result_conversions(workflow: &str) -> Vec<Conversion> {
+    let mut all = DECLARED.get().map(|declare| Pending::of(declare).all).unwrap_or_default();
+    all.retain(|one| one.has_result_of(workflow));
+    all
+}
+
+fn cross_result(
+    step: &[Conversion],
+    is_up: bool,
+    workflow: &str,
+    json: &str,
+) -> Result<String, String> {
+    Pass { conversions: step, of: "", is_up }.child_result(workflow, json)
+}
+
+/// The form in which a child sends its result, and the layout of the step that would lose something of it, if any.
+pub(in crate::object) fn outgoing_result(workflow: &str, result: &str) -> (String, Option<u32>) {
+    let mut result = result.to_owned();
+    for step in by_layout(&result_conversions(workflow)).rev() {
+        let is_exact = |older: &String| {
+            let again = cross_result(step, true, workflow, older);
+            again.is_ok_and(|again| is_same(again.as_bytes(), result.as_bytes()))
+        };
+        match cross_result(step, false, workflow, &result).ok().filter(is_exact) {
+            Some(older) => result = older,
+            None => return (result, Some(step[0].layout)),
+        }
+    }
+    (result, None)
+}
+
+/// Whether this version has the step that [`outgoing_result`] has named.
+pub(in crate::object) fn reads_results_of(layout: u32) -> bool {
+    let all = DECLARED.get().map(|declare| Pending::of(declare).all).unwrap_or_default();
+    all.iter().any(|one| (one.layout, one.part) == (layout, Part::Result))
+}
+
+/// A child's result of an older layout in this version's.
+pub(in crate::object) fn incoming_result(
+    workflow: &str,
+    result: &[u8],
+    written_for: u32,
+) -> Result<Vec<u8>, Failure> {
+    let result = String::from_utf8_lossy(result).into_owned();
+    by_layout(&result_conversions(workflow))
+        .filter(|step| step[0].layout > written_for)
+        .try_fold(result, |result, step| cross_result(step, true, workflow, &result))
+        .map(String::into_bytes)
+        .map_err(|problem| Failure::new(codes::UNREADABLE, problem))
 }
 
 /// Refuses a call of a named keyspace that [`incoming`] would convert. A plugin does not know its keyspace's

@@ -6,11 +6,10 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::cancellation::is_rejection;
 use super::decision::Seen;
 use super::entry::{Ending, Kind};
-use super::journal::Resend;
 use super::replay::{Replay, Turn, attempt, bug, mismatch, reading, with};
-use super::rules;
 use crate::Failure;
 use crate::mail::Outcome;
 
@@ -25,13 +24,6 @@ pub struct Settled {
     pub is_http: bool,
     /// `None` if the step was cancelled.
     pub outcome: Option<Outcome>,
-}
-
-impl Settled {
-    /// Drops an outcome that no code takes. A cancellation must not end there.
-    pub(super) fn disregard(self) {
-        super::steps::cancel_again(self.step);
-    }
 }
 
 /// The code that waits for a sleep or a signal.
@@ -106,6 +98,19 @@ impl Waits {
         self.all.is_empty()
     }
 
+    pub(super) fn has(&self, step: usize) -> bool {
+        self.all.contains_key(&step)
+    }
+
+    /// Whether the journal has no outcome for it either.
+    pub(super) fn is_open(&self, step: usize) -> bool {
+        matches!(self.all.get(&step), Some(Some(_)))
+    }
+
+    pub(super) fn awaited(&self) -> impl Iterator<Item = usize> {
+        self.awaited.iter().copied()
+    }
+
     fn has_only_handlers(&self) -> bool {
         self.awaited.is_empty() && self.due.is_empty() && !self.listening.is_empty()
     }
@@ -123,7 +128,7 @@ impl Replay {
             if let Some(step) = self.next_recorded() {
                 return Err(self.differs(step, "the function no longer gets there"));
             }
-            if turn.is_check || !self.may_have_input() {
+            if turn.is_check || !self.may_have_input() || self.is_overrun() {
                 return Ok(None);
             }
             let (steps, bytes) = turn.most;
@@ -144,10 +149,9 @@ impl Replay {
     }
 
     fn may_have_input(&self) -> bool {
-        let Turn { journal, decision, position, .. } = self.turn();
+        let Turn { journal, position, .. } = self.turn();
         *position < journal.outcome_count()
-            || decision.owes_cancel
-            || decision.strike.doomed > 0
+            || self.may_stop_steps()
             || journal.kept_names().next().is_some()
             || self.due_wait().is_some()
     }
@@ -166,35 +170,24 @@ impl Replay {
         }
         let entry = reading(|at| self.turn().journal.whole_entry(at, step))?;
         let (time_ms, ending) = entry.end.ok_or_else(|| mismatch("a step lacks its outcome"))?;
+        let ending = self.shown_ending(step, ending);
+        self.add_salt(entry.salt);
+        self.note_end(step, is_rejection(&ending, entry.is_stopped));
         Ok(self.settle(step, time_ms, ending))
     }
 
     fn settle(&mut self, step: usize, time_ms: u64, ending: Ending) -> Settled {
         let is_http = self.calls.remove(&step).is_some_and(|call| call.is_http);
         self.waits.remove(step);
-        self.has_failed |= !matches!(ending, Ending::Done(_));
+        self.note_failure(&ending);
         self.seen += 1;
         self.set_moment(time_ms);
         Settled { step, is_http, outcome: ending.into_outcome() }
     }
 
     fn choose(&mut self) -> Result<Option<Settled>, Failure> {
-        if self.may_strike() {
-            // Calls under way deliver first: a rejected time-out would win its race, and hide the call's effect.
-            if self.calls.is_empty() && !self.waits.awaited.is_empty() {
-                self.strike(None);
-            } else if !self.recall() {
-                self.turn_mut().decision.has_more = true;
-                return Ok(None);
-            }
-        }
-        let doomed = self.turn().decision.strike.doomed;
-        match self.waits.awaited.range(..doomed).next() {
-            Some(&step) if self.calls.is_empty() && !self.ignores_cancel => {
-                return Ok(Some(self.own(step, Seen::Cancelled, Ending::Cancelled)));
-            }
-            Some(_) => {}
-            None => self.turn_mut().decision.strike.doomed = 0,
+        if let Some(step) = self.stopped_wait() {
+            return Ok(Some(self.own(step, Seen::Cancelled, self.turn().journal.stopped())));
         }
         if let Some((step, value)) = self.take_signal()? {
             return Ok(Some(self.own(step, Seen::Signal, Ending::done(value))));
@@ -202,12 +195,10 @@ impl Replay {
         if self.turn().position < self.turn().journal.outcome_count() {
             let settled = self.recorded()?;
             self.turn_mut().decision.seen.push((settled.step, Seen::Answer));
-            if settled.outcome.is_none() && self.may_strike() {
-                self.strike(Some(settled.step));
-            }
             return Ok(Some(settled));
         }
-        if self.may_strike() && self.calls.is_empty() && self.waits.has_only_handlers() {
+        let is_idle = self.calls.is_empty() && self.waits.has_only_handlers();
+        if self.is_cancelled() && is_idle && !self.has_shields() {
             // What it has seen so far is stored first.
             let decision = &mut self.turn_mut().decision;
             decision.has_more = !decision.seen.is_empty();
@@ -228,58 +219,29 @@ impl Replay {
         let decision = &mut self.turn_mut().decision;
         decision.seen.push((step, why));
         let now_ms = decision.now_ms;
+        let ending = self.shown_ending(step, ending);
+        self.note_end(step, is_rejection(&ending, false));
         self.settle(step, now_ms, ending)
-    }
-
-    fn may_strike(&self) -> bool {
-        self.turn().decision.owes_cancel && !self.shields_waits()
-    }
-
-    fn strike(&mut self, call: Option<usize>) {
-        let begun = self.begun;
-        let decision = &mut self.turn_mut().decision;
-        (decision.owes_cancel, decision.strike.doomed) = (false, begun);
-        decision.strike.spent_on = call;
-    }
-
-    /// Asks the calls under way to stop, and says whether it got to the last.
-    fn recall(&mut self) -> bool {
-        let turn = self.turn();
-        let (from, to, most) =
-            (turn.decision.strike.recalled, turn.journal.step_count(), turn.most.0);
-        let is_stoppable = |step: &usize| {
-            let (call, trapped) = (&self.calls[step], turn.journal.turns.trapped.get(step));
-            !call.is_shielded
-                && (call.stop.is_some()
-                    || (call.is_http && rules().is_second)
-                    || trapped == Some(&Resend::Waiting))
-        };
-        let under_way = self.calls.range(from..to.max(from)).map(|(step, _)| *step);
-        let steps = Vec::from_iter(under_way.filter(is_stoppable).take(most));
-        let rest = steps.get(most - 1).map(|last| last + 1);
-        for step in steps {
-            // A child whose start has trapped does not exist.
-            let trapped = self.turn().journal.turns.trapped.get(&step);
-            match self.calls[&step].stop.clone().filter(|_| trapped != Some(&Resend::Waiting)) {
-                Some(stop) => self.turn_mut().decision.letters.push(stop),
-                None => self.turn_mut().decision.recalled.push(step),
-            }
-        }
-        self.turn_mut().decision.strike.recalled = rest.unwrap_or(to);
-        rest.is_none()
     }
 
     /// The oldest kept signal to which a step listens.
     fn take_signal(&mut self) -> Result<Option<(usize, Vec<u8>)>, Failure> {
         let (Turn { journal, taken, .. }, mut found) = (self.turn(), Vec::new());
+        // A steady stream must not keep a restart waiting for handlers. But one of them may need another's signal.
+        let is_closing = self.cancellation.restarted_at.is_some()
+            && self.calls.values().any(|call| call.stop.is_none());
         for name in BTreeSet::from_iter(journal.kept_names()) {
             let listening = self.waits.listening.get(name).and_then(BTreeSet::last);
             let Some((_, Reverse(step))) = listening else { continue };
+            if is_closing && !self.waits.awaited.contains(step) {
+                continue;
+            }
             let skipped = taken.get(name).copied().unwrap_or(0);
             let kept = reading(|at| journal.kept_signal(at, name, skipped))?;
             found.extend(kept.map(|(arrival, value)| (arrival, *step, name.clone(), value)));
         }
         let Some((_, step, name, value)) = found.into_iter().min() else { return Ok(None) };
+        self.add_salt(journal.salt_of(&name, &value, self.turn().decision.now_ms));
         let turn = self.turn_mut();
         *turn.taken.entry(name).or_default() += 1;
         turn.taken_bytes += value.len();
@@ -307,6 +269,7 @@ pub fn listen(step: usize, listener: Listener) {
 /// Ends a wait without an outcome, since its condition is true. A replay finds that out in the same way.
 pub fn release(step: usize) {
     with(|replay| {
+        replay.note_end(step, false);
         if replay.waits.remove(step).is_some() {
             replay.waits.released.push(step);
         }

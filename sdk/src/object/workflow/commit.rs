@@ -2,12 +2,13 @@
 
 use serde_json::value::RawValue;
 
-use super::children;
 use super::decision::{Decision, End, Letter, Seen};
 use super::entry::{Ending, Kind};
 use super::journal::{Journal, MAX_RUN_BYTES, MAX_STEPS, Resend, Status, Turns};
+use super::keys::Salting;
+use super::resume::Resume;
 use super::store::{RunId, recall_key};
-use super::sweep;
+use super::{children, earlier, sweep};
 use crate::mail::{Message, flags};
 use crate::object::json::shown;
 use crate::{Context, Failure, codes};
@@ -30,7 +31,7 @@ pub(super) fn commit(
         journal.turns.yielded += u8::from(yields);
         return Ok(true);
     }
-    let Decision { steps, letters, seen, released, recalled, now_ms, .. } = decision;
+    let Decision { steps, letters, seen, released, recalled, left, now_ms, .. } = decision;
     let (first, mut refused) = (journal.step_count(), Vec::new());
     for (step, mut entry) in (first..).zip(steps) {
         refused.extend(entry.end.take().map(|(_, ending)| (step, ending)));
@@ -46,20 +47,36 @@ pub(super) fn commit(
         let (kind, name) = (entry.kind, entry.target.clone());
         let ending = match why {
             Seen::Signal => Ending::done(journal.take_signal(at, &name)?),
-            Seen::Cancelled => Ending::Cancelled,
+            Seen::Cancelled => journal.stopped(),
             Seen::Due | Seen::Answer => Ending::due(kind),
         };
-        journal.change(at, step, |entry| entry.end.replace((now_ms, ending)).is_none())?;
+        let salt = match &ending {
+            Ending::Done(Some(value)) if why == Seen::Signal => {
+                journal.salt_of(&name, &value.0, now_ms)
+            }
+            _ => 0,
+        };
+        journal.change(at, step, |entry| {
+            entry.salt = salt;
+            entry.end.replace((now_ms, ending)).is_none()
+        })?;
     }
     for (step, ending) in refused {
         journal.answer(at, step, ending, None)?;
     }
     letters.into_iter().try_for_each(|letter| send(context, run, journal, letter))?;
     recalled.into_iter().try_for_each(|step| recall(context, run, journal, step))?;
+    left.into_iter().try_for_each(|step| earlier::add(context, run, journal, step))?;
+    if decision.stops_earlier > 0 {
+        earlier::stop(context, run, journal, decision.stops_earlier)?;
+    }
     warn_at_half(context, run, journal, first);
+    if decision.is_salted {
+        journal.salting = Salting::Used;
+    }
     let turns = &mut journal.turns;
-    (turns.nonce, turns.is_cut, turns.strike) = (decision.nonce, decision.is_cut, decision.strike);
-    journal.owes_cancel = decision.owes_cancel;
+    (turns.nonce, turns.is_cut) = (decision.nonce, decision.is_cut);
+    turns.restarted_at = decision.restarted_at;
     // A bug has set it aside, and not its size.
     turns.is_aside &= journal.summary.held.take_if(|_| turns.trapped.is_empty()).is_none();
     journal.pages.iter_mut().for_each(|pages| pages.due_ms = decision.due_ms);
@@ -69,13 +86,21 @@ pub(super) fn commit(
             return Ok(decision.has_more || has_input || journal.has_resends());
         }
         Some(End::Restart(arguments)) => {
+            journal.turns.rounds = decision.rounds;
             return restart(context, run, journal, arguments).map(|()| true);
         }
-        Some(End::Failed { name, message }) => journal.fail(context.time_ms(), &name, &message),
+        Some(End::Failed { name, message }) => {
+            let resume = Resume::new(decision.resume_from);
+            journal.resume = (!journal.summary.cancelling).then_some(resume);
+            journal.fail(context.time_ms(), &name, &message);
+        }
         Some(End::Done(result)) => {
             journal.result = Some(raw("the JSON of its result", result)?);
             journal.end(context.time_ms(), Status::Done);
         }
+    }
+    if let Some(problem) = decision.cancelled {
+        (journal.summary.status, journal.summary.error) = (Status::Cancelled, Some(problem));
     }
     children::tell_parent(context, run, journal).map(|()| false)
 }
@@ -106,11 +131,12 @@ fn recall(
     step: usize,
 ) -> Result<(), Failure> {
     let at = run.writer(context);
-    let entry = journal.entry(at.reader(), step)?;
-    if entry.kind == Kind::Http && entry.is_pending() {
+    if journal.turns.trapped.get(&step).is_some_and(|resend| *resend != Resend::Sent) {
+        journal.answer(at, step, journal.stopped(), None)?;
+    } else if journal.mark_stopped(at, step)?
+        && journal.entry(at.reader(), step)?.kind == Kind::Http
+    {
         context.put(&recall_key(&run.token(journal.id, step)), b"");
-    } else if journal.turns.trapped.get(&step).is_some_and(|resend| *resend != Resend::Sent) {
-        journal.answer(at, step, Ending::Cancelled, None)?;
     }
     Ok(())
 }
@@ -141,14 +167,14 @@ fn restart(
     let next = Journal::new(context, "", raw("the JSON of its arguments", arguments)?);
     let old = std::mem::replace(journal, next);
     let idle_restarts = if old.step_count() == 0 { old.turns.idle_restarts + 1 } else { 0 };
-    journal.seed = old.next_seed();
+    journal.follow(&old);
+    journal.has_earlier = old.has_earlier;
     let Journal { mut summary, id, signals, owes_cancel, turns, pages, parent, .. } = old;
     summary.held = None;
     (journal.summary, journal.signals) = (summary, signals);
     (journal.owes_cancel, journal.parent) = (owes_cancel, parent);
-    let Turns { counts, timer_ms, .. } = turns;
-    let is_second = journal.turns.is_second;
-    journal.turns = Turns { counts, is_second, timer_ms, idle_restarts, ..Turns::default() };
+    let Turns { counts, timer_ms, rounds, .. } = turns;
+    journal.turns = Turns { counts, timer_ms, idle_restarts, rounds, ..Turns::new() };
     let Some(pages) = pages else { return Ok(()) };
     let home = pages.home;
     journal.pages = pages.for_restart();

@@ -2,8 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::earlier::Stop;
 use super::entry::Entry;
-use super::journal::{Counts, Strike};
+use super::journal::{Counts, Problem, is_default};
 use super::store::parse;
 use crate::object::{json, post::Target};
 use crate::{Failure, codes};
@@ -58,21 +59,37 @@ pub(super) struct Decision {
     pub(super) seen: Vec<(usize, Seen)>,
     /// The waits whose condition has become true.
     pub(super) released: Vec<usize>,
-    /// The requests and trapped calls that a cancellation stops.
+    /// The calls that are to stop.
     pub(super) recalled: Vec<usize>,
-    pub(super) owes_cancel: bool,
-    pub(super) strike: Strike,
+    /// The calls that a restart leaves under way, and how many from earlier restarts are to stop.
+    pub(super) left: Vec<(usize, Stop)>,
+    pub(super) stops_earlier: usize,
+    /// These two are those of [`Turns`](super::journal::Turns).
+    pub(super) rounds: usize,
+    pub(super) restarted_at: Option<usize>,
+    /// The run's error, if its end is that of a cancelled run.
+    pub(super) cancelled: Option<Problem>,
     /// The end of the first sleep.
     pub(super) due_ms: Option<u64>,
     pub(super) is_calling: bool,
+    /// Whether the function has drawn a random number after a signal.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) is_salted: bool,
     /// Whether steps are left for the next decision.
     pub(super) is_cut: bool,
     /// Whether the run needs another turn, even without a new input.
     pub(super) has_more: bool,
     pub(super) end: Option<End>,
+    /// The position in the order from which the run would be resumed after a failure.
+    pub(super) resume_from: usize,
 }
 
 impl Decision {
+    /// Whether it may stop requests, of which the node has to know.
+    pub(super) fn recalls(&self) -> bool {
+        !self.recalled.is_empty() || self.stops_earlier > 0
+    }
+
     /// Adds its parts, each after its length.
     pub(super) fn encode(&self, bytes: &mut Vec<u8>) -> Result<(), Failure> {
         let mut head = Vec::new();

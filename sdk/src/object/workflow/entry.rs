@@ -17,6 +17,8 @@ pub(super) enum Kind {
     /// No step. An older SDK quotes this name in its error.
     #[serde(rename = "this run needs a plugin that was built with SDK 0.3 or later")]
     Seal,
+    #[serde(rename = "this run needs a plugin that was built with SDK 0.4 or later")]
+    NewerSeal,
 }
 
 #[derive(Clone, Deserialize, Serialize)]
@@ -32,6 +34,9 @@ pub(super) struct Entry {
     pub(super) code: u32,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) is_child: bool,
+    /// Whether it has been asked to stop, or been handed over at a restart.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) is_stopped: bool,
     pub(super) started_ms: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) due_ms: Option<u64>,
@@ -40,9 +45,15 @@ pub(super) struct Entry {
     /// Whether the outcome's data has a row of its own.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) is_long: bool,
+    /// The layout of a child's result that SDK 0.3.0 has put into such a row, once a step has passed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) data_layout: Option<u32>,
     /// The last response to a request whose outcome is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) last_response: Option<Data>,
+    /// What its signal adds to the source of the run's random numbers.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) salt: u32,
     /// Its attempts, and the error of the last that failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) tried: Option<(u32, String)>,
@@ -117,11 +128,14 @@ impl Entry {
             hash,
             code,
             is_child,
+            is_stopped: false,
             started_ms,
             due_ms,
             end,
             is_long,
+            data_layout: None,
             last_response,
+            salt: 0,
             tried,
         }
     }
@@ -184,7 +198,9 @@ impl Entry {
             Kind::Sleep if self.method.is_empty() => "a sleep".to_owned(),
             Kind::Sleep => "a wait for a condition".to_owned(),
             Kind::Signal => format!("a wait for the signal {:?}", shown(&self.target)),
-            Kind::Patch | Kind::Seal => format!("the patch {:?}", shown(&self.target)),
+            Kind::Patch | Kind::Seal | Kind::NewerSeal => {
+                format!("the patch {:?}", shown(&self.target))
+            }
         }
     }
 

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
+use super::branches::Branch;
 use super::choice::{self, Settled};
 use super::decision::End;
 use super::replay::{bug, mismatch, resumable};
-use super::steps::{Shield, shield};
-use super::{rules, runs};
+use super::runs;
 use crate::object::json::{self, Members, Writer};
 use crate::object::{Error, call, post::fail};
 use crate::object::{machine::Data, outcome::Outcome};
@@ -48,7 +48,7 @@ pub fn drive<R: Outcome + 'static>(
     future: impl Future<Output = R> + 'static,
 ) -> Result<Option<End>, Failure> {
     // A suspended run has not ended, so the destructors of its variables must not run.
-    let mut future = ManuallyDrop::new(Box::pin(future));
+    let mut future = ManuallyDrop::new(Box::pin(Branch::root(future)));
     let (woken, mut task) = (Arc::new(Woken(AtomicBool::new(true))), Task::default());
     resumable(move || {
         TASK.set(take(&mut task));
@@ -66,6 +66,10 @@ fn poll<R: Outcome>(
     loop {
         while woken.0.swap(false, Ordering::Relaxed) {
             let polled = future.as_mut().poll(&mut Context::from_waker(&waker));
+            let checked = super::bugs::check_errors();
+            if polled.is_pending() {
+                checked?;
+            }
             if let Some(arguments) = TASK.with_borrow_mut(|task| task.restart.take()) {
                 return Ok(Some(End::Restart(arguments)));
             }
@@ -75,9 +79,7 @@ fn poll<R: Outcome>(
         }
         let Some(settled @ Settled { step, .. }) = choice::next() else { return Ok(None) };
         let waiting = TASK.with_borrow_mut(|task| {
-            if task.dropped.remove(&step) {
-                settled.disregard();
-            } else {
+            if !task.dropped.remove(&step) {
                 task.settled.insert(step, settled);
             }
             task.wakers.remove(&step)
@@ -93,31 +95,10 @@ fn end(result: impl Outcome) -> Result<End, Failure> {
         Err(failure) => Error::from(failure),
     };
     let is_own = TASK.with_borrow(|task| task.step_error.as_ref() != Some(&error));
-    if rules().is_second && is_own && error.name() == "internal" {
+    if is_own && error.name() == "internal" {
         return Err(bug(error.message()));
     }
     Ok(End::Failed { name: error.name().to_owned(), message: error.message().to_owned() })
-}
-
-/// Shields the steps that begin while it lives.
-pub struct Guard(Shield);
-
-impl Guard {
-    /// `#[methods]` puts one into each block that handles an error.
-    pub fn catching() -> Self {
-        Self::new(Shield::Catch)
-    }
-
-    pub(super) fn new(kind: Shield) -> Self {
-        shield(kind, true);
-        Self(kind)
-    }
-}
-
-impl Drop for Guard {
-    fn drop(&mut self) {
-        shield(self.0, false);
-    }
 }
 
 /// Gives `read` a run's stored arguments.

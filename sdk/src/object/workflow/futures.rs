@@ -2,9 +2,11 @@
 
 use std::fmt;
 use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use super::branches::{self, Branch};
+use super::cancellation::{self, Shield};
 use super::choice::{Listener, listen};
 use super::executor::TASK;
 use super::journal::CANCELLED;
@@ -15,7 +17,7 @@ use crate::mail::{Outcome, Refused};
 use crate::object::{Answer, Error, ErrorKind, Refusal};
 
 /// A step of a workflow. It begins when it is made, so two steps run at the same time if both are made before
-/// the first is awaited. Dropping one does not stop its message.
+/// the first is awaited. Dropping one does not stop its message, but [`cancel`](Self::cancel) does.
 #[must_use = "the step begins at once, but only `.await` waits for it and sees its error"]
 pub struct Step<T> {
     number: usize,
@@ -35,18 +37,34 @@ pub enum StepError {
     Refused(Refused),
     /// It may have taken effect, so do not undo it. The text has the reason.
     Unknown(String),
-    /// The run was cancelled, and the step had no effect. Later steps work, for compensation.
+    /// The run was cancelled, and the step had no effect. From now on only clean-up begins steps.
     Cancelled,
 }
 
 impl<T> Step<T> {
     pub(super) fn new(number: usize) -> Self {
+        match branches::shield() {
+            // Another branch has asked for a restart in this very poll.
+            Shield::None if TASK.with_borrow(|task| task.restart.is_some()) => {
+                cancellation::cancel_step(number);
+            }
+            Shield::None => {}
+            shield => cancellation::shield(number, shield),
+        }
         Self { number, is_signal: false, is_taken: false, timed: None }
     }
 
     pub(super) fn signal(name: &str, timed: Option<(u64, Read<T>)>) -> Self {
         let (due_ms, timed) = timed.unzip();
-        Self { number: steps::wait(name, due_ms), is_signal: true, is_taken: false, timed }
+        let mut step = Self::new(steps::wait(name, due_ms));
+        (step.is_signal, step.timed) = (true, timed);
+        step
+    }
+
+    /// Stops this step alone: a request gets no further attempt, a child is cancelled, and a wait ends. Await the step
+    /// to learn how it ended. Without an effect it is refused as `step_cancelled`, and a child as `child_cancelled`.
+    pub fn cancel(&self) {
+        cancellation::cancel_step(self.number);
     }
 }
 
@@ -65,6 +83,9 @@ impl<T: Answer> Future for Step<T> {
         let Some(settled) = TASK.with_borrow_mut(|task| task.settled.remove(&self.number)) else {
             TASK.with_borrow_mut(|task| task.wakers.insert(self.number, context.waker().clone()));
             listen(self.number, Listener::Awaiting);
+            if branches::shield() == Shield::All {
+                cancellation::shield_wait(self.number);
+            }
             return Poll::Pending;
         };
         self.is_taken = true;
@@ -100,9 +121,13 @@ impl<T> Drop for Step<T> {
     fn drop(&mut self) {
         if !self.is_taken {
             listen(self.number, Listener::Absent);
-            TASK.with_borrow_mut(|task| match task.settled.remove(&self.number) {
-                Some(settled) => settled.disregard(),
-                None => _ = task.dropped.insert(self.number),
+            if TASK.with_borrow(|task| task.wakers.contains_key(&self.number)) {
+                replay::attempt(|replay| replay.check_abandoned(self.number));
+            }
+            TASK.with_borrow_mut(|task| {
+                if task.settled.remove(&self.number).is_none() {
+                    task.dropped.insert(self.number);
+                }
             });
         }
     }
@@ -142,11 +167,11 @@ impl std::error::Error for StepError {}
 /// Runs steps or `async` blocks together, and gives their results in their order. It waits for every one,
 /// also after an error, so the caller knows which to undo.
 pub async fn all<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
-    let mut futures = Vec::from_iter(futures.into_iter().map(|one| (Box::pin(one), None)));
+    let mut futures = Vec::from_iter(futures.into_iter().map(|one| (Branch::plain(one), None)));
     poll_fn(|context| {
         let mut all = Poll::Ready(());
         for (future, result) in futures.iter_mut().filter(|(_, result)| result.is_none()) {
-            match future.as_mut().poll(context) {
+            match Pin::new(future).poll(context) {
                 Poll::Ready(value) => *result = Some(value),
                 Poll::Pending => all = Poll::Pending,
             }
@@ -167,11 +192,31 @@ pub enum Winner<A, B> {
 }
 
 /// Waits for one of two steps or `async` blocks, and drops the other. Pass `&mut step` to keep it.
+///
+/// A sleep or a signal must not drop a request that can change something, since that could still take effect. The
+/// build refuses such a race, or else it holds the run.
 pub async fn race<A: Future, B: Future>(first: A, second: B) -> Winner<A::Output, B::Output> {
-    let (mut first, mut second) = (pin!(first), pin!(second));
-    poll_fn(|context| match first.as_mut().poll(context) {
+    let (mut first, mut second) = (Branch::plain(first), Branch::plain(second));
+    let winner = poll_fn(|context| match Pin::new(&mut first).poll(context) {
         Poll::Ready(value) => Poll::Ready(Winner::First(value)),
-        Poll::Pending => second.as_mut().poll(context).map(Winner::Second),
+        Poll::Pending => Pin::new(&mut second).poll(context).map(Winner::Second),
     })
-    .await
+    .await;
+    if branches::shield() < Shield::All && cancellation::has_seen_cancel() {
+        clean_up(first).await;
+        clean_up(second).await;
+    }
+    winner
+}
+
+/// Lets a loser clean up, since a rejected step may have decided its race. A borrowed one is not dropped.
+async fn clean_up<F: Future>(mut loser: Branch<F>) {
+    let is_due = |loser: &Branch<F>| std::mem::needs_drop::<F>() && loser.may_clean_up();
+    poll_fn(|context| {
+        if is_due(&loser) && Pin::new(&mut loser).poll(context).is_pending() && is_due(&loser) {
+            return Poll::Pending;
+        }
+        Poll::Ready(())
+    })
+    .await;
 }

@@ -9,9 +9,9 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use uuid::Uuid;
 
-use super::executor::{Guard, TASK, json};
-use super::steps::{self, Shield};
-use super::{Step, moment, replay};
+use super::branches::{self, Branch, Guard};
+use super::executor::{TASK, json};
+use super::{Step, cancellation, moment, replay, steps};
 use crate::http::Request;
 use crate::object::json::Writer;
 use crate::object::machine::Data;
@@ -146,10 +146,13 @@ impl Workflow {
     }
 
     /// Runs code that a cancellation does not reject: `wf.shield(async || release(wf).await).await`.
-    /// One that arrives meanwhile strikes afterwards.
+    /// It covers no other branch.
     pub async fn shield<T>(self, work: impl AsyncFnOnce() -> T) -> T {
-        let _guard = Guard::new(Shield::Explicit);
-        work().await
+        Branch::new(async {
+            let _guard = Guard::all();
+            work().await
+        })
+        .await
     }
 
     /// Whether to take the newer code of this name: `false` in the runs that passed this place before it
@@ -159,16 +162,19 @@ impl Workflow {
         steps::patched(name)
     }
 
-    /// Keeps a cancellation from rejecting any further step. Call it before a compensation.
+    /// The point of no return: the run ignores a cancellation from here on. If one has rejected a step already, this
+    /// shields the rest of the calling branch, and the run ends as its function does.
     pub fn ignore_cancel(self) {
-        steps::ignore_cancel();
+        if !cancellation::ignore_cancel() {
+            branches::ignore_cancel();
+        }
     }
 
     /// Begins the run again with an empty journal: `return wf.restart(round + 1).await`. The arguments are
     /// `()`, one value, or a tuple. Kept signals stay, and the outcomes of calls under way are ignored.
     pub async fn restart<T>(self, arguments: impl Data) -> T {
         match json(&arguments).and_then(|json| self.by_name(&json)) {
-            Ok(named) => TASK.with_borrow_mut(|task| task.restart = Some(named)),
+            Ok(named) => TASK.with_borrow_mut(|task| _ = task.restart.get_or_insert(named)),
             Err(failure) => replay::fault(failure),
         }
         std::future::pending().await

@@ -6,17 +6,20 @@
 //!
 //! A short run is one row, which a module of an older SDK can take over. A long one has [pages](super::pages).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::children::Parent;
-use super::entry::{Ending, Entry, Kind};
-use super::pages::Pages;
+use super::entry::{Data, Ending, Entry, Kind};
+use super::keys::Salting;
+use super::pages::{Pages, Writer};
+use super::resume::Resume;
 use super::store::parse;
+use crate::object::ErrorKind;
 use crate::object::json::{self, shown};
-use crate::{Failure, QueryContext, entropy};
+use crate::{Failure, QueryContext, codes, entropy};
 
 pub(super) const MAX_STEPS: usize = 50_000;
 pub(super) const MAX_RUN_BYTES: usize = 128 << 20;
@@ -24,6 +27,8 @@ pub(super) const MAX_RUN_BYTES: usize = 128 << 20;
 pub(super) const MAX_VALUE_BYTES: usize = 256 * 1024;
 const MESSAGE_BYTES: usize = 1024;
 pub(super) const CANCELLED: &str = "cancelled";
+/// The error of a cancelled run that has not finished its clean-up.
+pub(super) const INTERRUPTED: &str = "cleanup_interrupted";
 
 /// The state of a run.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, Serialize, schemars::JsonSchema)]
@@ -57,6 +62,9 @@ pub(super) struct Summary {
     /// Why it cannot go on. An older SDK would keep that in `error` after the run's end.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) held: Option<String>,
+    /// Why one of its children cannot go on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) held_child: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ended_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -68,8 +76,10 @@ pub(super) struct Journal {
     pub(super) summary: Summary,
     /// Part of its callbacks' tokens, so that a later run of this name gets none of its answers.
     pub(super) id: u64,
-    /// The source of its random numbers. No query shows it.
+    /// The source of its [keys and random numbers](super::keys). No query shows it.
     pub(super) seed: [u64; 4],
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) salting: Salting,
     /// The time of its start, or of its last restart.
     pub(super) began_ms: u64,
     pub(super) arguments: Box<RawValue>,
@@ -78,8 +88,11 @@ pub(super) struct Journal {
     pub(super) order: Vec<usize>,
     /// The names and JSON values of the signals that no step has taken, oldest first.
     pub(super) signals: Vec<(String, String)>,
-    /// Whether a cancellation has yet to reject a step.
+    /// Whether it is cancelled. An older SDK clears this at the first rejection, and the run's later steps then work.
     pub(super) owes_cancel: bool,
+    /// Whether steps from before a restart may be [under way](super::earlier).
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) has_earlier: bool,
     pub(super) result: Option<Box<RawValue>>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) turns: Turns,
@@ -87,6 +100,12 @@ pub(super) struct Journal {
     pub(super) pages: Option<Pages>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) parent: Option<Parent>,
+    /// The parent that has been told of its end.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) former_parent: Option<Parent>,
+    /// Set if it has failed, and can be resumed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) resume: Option<Resume>,
 }
 
 /// The state of a run between turns. An older SDK drops it, and leaves a run that has seen all of its outcomes.
@@ -110,7 +129,7 @@ pub(super) struct Turns {
     /// Since when it needs a turn.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) since_ms: u64,
-    /// Whether it began with `workflows: 2`.
+    /// False for a run that an older SDK began without `workflows: 2`.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) is_second: bool,
     /// Whether its turns are too much for a command.
@@ -130,11 +149,34 @@ pub(super) struct Turns {
     /// The time to which its timer is set.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) timer_ms: Option<u64>,
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(skip_serializing)]
     pub(super) strike: Strike,
-    /// The steps whose method has trapped.
+    /// The [rounds](super::cancellation) of rejections before its last restart.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) rounds: usize,
+    /// The outcomes that the function had seen when it asked for a restart, which waits for its clean-up.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) restarted_at: Option<usize>,
+    /// The steps whose children have said that they are held.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) held_children: BTreeSet<usize>,
+    /// The steps whose children have failed, and are resumed rather than started.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) resumed_children: BTreeSet<usize>,
+    /// The steps to send again: their method has trapped, or their run was resumed.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) trapped: BTreeMap<usize, Resend>,
+}
+
+impl Turns {
+    pub(super) fn new() -> Self {
+        Self { is_second: true, ..Self::default() }
+    }
+
+    /// No instance of the runner has it, even if the runner counts its own.
+    pub(super) fn fresh_nonce(&self) -> u64 {
+        self.nonce.wrapping_add(0x9e37_79b9_7f4a_7c15)
+    }
 }
 
 /// How many inputs of any kind, signals and cancellations a run has had.
@@ -145,15 +187,11 @@ pub(super) struct Counts {
     pub(super) cancels: u64,
 }
 
-/// How far a cancellation has got.
-#[derive(Clone, Copy, Default, Deserialize, PartialEq, Serialize)]
+/// How far a cancellation has got under SDK 0.3.
+#[derive(Clone, Copy, Default, Deserialize, PartialEq)]
 pub(super) struct Strike {
-    /// The calls below this number have been asked to stop.
-    pub(super) recalled: usize,
-    /// The awaited sleeps and signals below this number are rejected, once no call is under way.
-    pub(super) doomed: usize,
-    /// The call on which it has been spent.
-    pub(super) spent_on: Option<usize>,
+    /// Above 0 while it has yet to reject waits.
+    doomed: usize,
 }
 
 #[derive(Clone, Copy, Deserialize, PartialEq, Serialize)]
@@ -166,6 +204,12 @@ pub(super) enum Resend {
 
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
+}
+
+/// The ending of a step that the function has stopped before it had an effect.
+pub(super) fn withdrawn() -> Ending {
+    let text = "step_cancelled: the step was cancelled, and had no effect";
+    Ending::Refused(codes::OBJECT + ErrorKind::Precondition as u32, Data(text.into()))
 }
 
 pub(super) fn cut(message: &str) -> String {
@@ -187,6 +231,7 @@ impl Journal {
             cancelling: false,
             started_ms: now_ms,
             held: None,
+            held_child: None,
             ended_ms: None,
             error: None,
         };
@@ -195,22 +240,27 @@ impl Journal {
             summary,
             id,
             seed,
+            salting: Salting::Off,
             began_ms: now_ms,
             arguments,
             steps,
             order,
             signals,
             owes_cancel,
+            has_earlier: false,
             result,
-            turns: Turns { is_second: super::rules().is_second, ..Turns::default() },
+            turns: Turns::new(),
             pages,
             parent,
+            former_parent: None,
+            resume: None,
         }
     }
 
     pub(super) fn read(row: &[u8]) -> Result<Self, Failure> {
         let mut journal: Self = parse(row)?;
-        journal.steps.pop_if(|last| last.kind == Kind::Seal);
+        journal.steps.pop_if(|last| matches!(last.kind, Kind::Seal | Kind::NewerSeal));
+        journal.owes_cancel |= journal.turns.strike.doomed > 0;
         Ok(journal)
     }
 
@@ -220,10 +270,12 @@ impl Journal {
             || self.parent.is_some()
             || !self.turns.trapped.is_empty()
             || self.steps.iter().any(Entry::is_new_kind);
-        self.steps.extend((is_new && self.is_running()).then(|| Entry::new(Kind::Seal, "")));
+        let is_newer = self.salting == Salting::Used;
+        let seal = if is_newer { Some(Kind::NewerSeal) } else { is_new.then_some(Kind::Seal) };
+        self.steps.extend(seal.filter(|_| self.is_running()).map(|kind| Entry::new(kind, "")));
         let mut row = Vec::with_capacity(1024);
         let written = json::write(&mut row, "the journal", self);
-        self.steps.pop_if(|last| last.kind == Kind::Seal);
+        self.steps.pop_if(|last| Some(last.kind) == seal);
         written.map(|()| row)
     }
 
@@ -243,10 +295,28 @@ impl Journal {
         if !self.owes_cancel {
             (self.summary.cancelling, self.owes_cancel) = (true, true);
             self.turns.counts.cancels += 1;
-            self.turns.strike.recalled = 0;
             // The turn under way may end in a hold.
             self.turns.is_asked &= self.summary.held.is_none();
         }
+    }
+
+    /// The ending of a step that was stopped before it had an effect.
+    pub(super) fn stopped(&self) -> Ending {
+        if self.summary.cancelling { Ending::Cancelled } else { withdrawn() }
+    }
+
+    /// Marks a step whose outcome the function has not seen, and says whether it is pending.
+    pub(super) fn mark_stopped(
+        &mut self,
+        at: Writer<'_, '_>,
+        step: usize,
+    ) -> Result<bool, Failure> {
+        let mut is_pending = false;
+        self.change(at, step, |entry| {
+            (is_pending, entry.is_stopped) = (entry.is_pending(), true);
+            true
+        })?;
+        Ok(is_pending)
     }
 
     /// Has the next turn asked for anew, since the last letter may be lost, and send the trapped steps again.
@@ -264,14 +334,6 @@ impl Journal {
         self.summary.held = Some(cut(cause).replace('\n', ": "));
     }
 
-    /// The seed after a restart. It follows from this one, so that a restore keeps the later causes too.
-    pub(super) fn next_seed(&self) -> [u64; 4] {
-        let (mut seed, mut random) = ([0; 32], [[0; 8]; 4]);
-        seed.copy_from_slice(self.seed.map(u64::to_le_bytes).as_flattened());
-        entropy::fill(seed, u64::MAX, random.as_flattened_mut());
-        random.map(u64::from_le_bytes)
-    }
-
     /// The end of the first sleep.
     pub(super) fn next_sleep_ms(&self) -> Option<u64> {
         let pending = self.steps.iter().filter(|entry| entry.is_pending());
@@ -283,6 +345,10 @@ impl Journal {
         let summary = &mut self.summary;
         (summary.status, summary.ended_ms, summary.cancelling) = (status, Some(now_ms), false);
         summary.held = None;
+        if self.resume.is_some() {
+            (self.turns.is_asked, self.turns.timer_ms) = (false, None);
+            return;
+        }
         self.signals.clear();
         let Turns { counts, is_second, .. } = self.turns;
         self.turns = Turns { counts, is_second, ..Turns::default() };
@@ -292,7 +358,7 @@ impl Journal {
     }
 
     pub(super) fn fail(&mut self, now_ms: u64, name: &str, message: &str) {
-        let is_cancelled = self.summary.cancelling && name == CANCELLED;
+        let is_cancelled = self.summary.cancelling && [CANCELLED, INTERRUPTED].contains(&name);
         self.summary.error = Some(Problem { name: shown(name).to_owned(), message: cut(message) });
         self.end(now_ms, if is_cancelled { Status::Cancelled } else { Status::Failed });
     }

@@ -45,11 +45,8 @@ pub struct Run {
 
 impl Run {
     fn of(journal: &Journal) -> Self {
-        let mut summary = journal.summary.clone();
-        // A program for the first rules takes any error for the run's end.
-        summary.held.take_if(|_| !journal.turns.is_second);
-        let Summary { status, error, .. } = with_error(summary);
-        let result = (status == Status::Done).then(|| journal.result.clone().unwrap_or_default());
+        let Summary { status, error, .. } = with_error(journal.summary.clone());
+        let result = journal.result.clone().or_else(|| (status == Status::Done).then(Box::default));
         Self { status, result, error }
     }
 
@@ -59,7 +56,7 @@ impl Run {
         self.status
     }
 
-    /// Its result, once it is done.
+    /// Its result, once it is done. A cancelled run has one if its function returned.
     ///
     /// # Errors
     /// If the result is not of this type.
@@ -67,7 +64,7 @@ impl Run {
         Ok(self.result.as_ref().map(|result| parse(result.get().as_bytes())).transpose()?)
     }
 
-    /// The name and the message of the error that ended it. With `workflows = 2`, a held run has the error `held`.
+    /// The name and the message of the error that ended it. A held run has the error `held`.
     #[must_use]
     pub fn error(&self) -> Option<(&str, &str)> {
         self.error.as_ref().map(|Problem { name, message }| (&**name, &**message))
@@ -102,7 +99,8 @@ pub(crate) fn summary(journal: &[u8]) -> Result<impl Serialize, Failure> {
 }
 
 fn with_error(mut summary: Summary) -> Summary {
-    let held = summary.held.take().map(|message| Problem { name: HELD.to_owned(), message });
+    let held = summary.held.take().or(summary.held_child.take());
+    let held = held.map(|message| Problem { name: HELD.to_owned(), message });
     Summary { error: summary.error.or(held), ..summary }
 }
 

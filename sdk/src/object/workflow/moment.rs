@@ -16,6 +16,7 @@ pub(super) struct Moment {
     /// The outcomes so far in its upper half, and the draws since the last one in its lower half.
     pub(super) stream: u64,
     pub(super) is_replaying: bool,
+    pub(super) is_bound: bool,
 }
 
 pub(crate) fn time_ms() -> Option<u64> {
@@ -27,12 +28,17 @@ pub fn is_replaying() -> bool {
     MOMENT.get().is_some_and(|moment| moment.is_replaying)
 }
 
+/// Whether the journal may depend on what a workflow's running code does, so that a bug in it must pass.
+pub fn is_bound() -> bool {
+    MOMENT.get().is_some_and(|moment| moment.is_bound)
+}
+
 /// Draws a workflow's random bytes. Outside of one it gives `false`.
 pub fn fill_random(bytes: &mut [u8]) -> bool {
     let Some(moment) = MOMENT.get() else { return false };
-    let mut seed = [0; 32];
-    seed.copy_from_slice(moment.seed.map(u64::to_le_bytes).as_flattened());
-    crate::entropy::fill(seed, moment.stream, bytes);
+    let mut seed = moment.seed;
+    seed[3] ^= super::keys::use_salt();
+    crate::entropy::fill(super::keys::bytes(seed), moment.stream, bytes);
     MOMENT.set(Some(Moment { stream: moment.stream + 1, ..moment }));
     true
 }

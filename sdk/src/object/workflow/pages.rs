@@ -28,9 +28,9 @@ const ORDER_PAGE: usize = 32;
 const LONG_BYTES: usize = 1024;
 /// The steps and bytes beyond which a run spills. Each command reads its whole row.
 const SHORT: (usize, usize) = (32, 32 << 10);
-/// The same for a run that began without `workflows: 2`: all that an older SDK can take over.
+/// The same for a run that an older SDK began without `workflows: 2`: all that it can take over again.
 const SHORT_FOR_OLDER: (usize, usize) = (200, 512 << 10);
-pub(super) const SIGNALS_IN_ROW: usize = 100;
+const SIGNALS_IN_ROW: usize = 100;
 
 /// What a journal's pages have.
 #[derive(Default, Deserialize, Serialize)]
@@ -148,6 +148,7 @@ impl Journal {
         {
             *data = require(at.0, &self.page(at.1, DATA, step))?.into_vec();
         }
+        super::convert::catch_up(&mut entry)?;
         Ok(entry)
     }
 
@@ -162,6 +163,29 @@ impl Journal {
             return Ok((ordered, self.order.clone()));
         }
         Ok((number * ORDER_PAGE, parse(&require(at.0, &self.page(at.1, ORDER, number))?)?))
+    }
+
+    /// Moves the order from this position on into the row, and gives the position's place there.
+    pub(super) fn unpage_order(
+        &mut self,
+        at: Reader<'_, '_>,
+        position: usize,
+    ) -> Result<usize, Failure> {
+        let (ordered, mut order) = (self.paged(|pages| pages.ordered), Vec::new());
+        let first = ordered.min(position - position % ORDER_PAGE);
+        for start in (first..ordered).step_by(ORDER_PAGE) {
+            order.extend(self.order_at(at, start)?.1);
+        }
+        self.order.splice(..0, order);
+        self.pages.iter_mut().for_each(|pages| pages.ordered = first);
+        Ok(position - first)
+    }
+
+    /// Removes the last step, which has no outcome. The next step replaces its page.
+    pub(super) fn pop_step(&mut self) {
+        if self.steps.pop().is_none() {
+            self.pages.iter_mut().for_each(|pages| pages.steps -= 1);
+        }
     }
 
     /// Changes a step that exists, unless `change` returns `false`. Returns that answer.
@@ -218,9 +242,9 @@ impl Journal {
         if let Some(pages) = &mut self.pages {
             pages.bytes = (pages.bytes + entry.size()).saturating_sub(counted);
         }
-        // A layout's step converts a signal's value, and needs its name for that.
-        let is_signal = entry.kind == Kind::Signal;
-        if let Some(data) = entry.data().filter(|data| !is_signal && data.len() > LONG_BYTES) {
+        // A layout's step converts a signal's value or a child's result, and needs its name for that.
+        let stays = entry.kind == Kind::Signal || entry.is_child;
+        if let Some(data) = entry.data().filter(|data| !stays && data.len() > LONG_BYTES) {
             rows::put(at.0, &self.page(at.1, DATA, step), &std::mem::take(data))?;
             entry.is_long = true;
         }

@@ -9,19 +9,20 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
 use std::panic::Location;
 
+use super::cancellation::Cancellation;
 use super::choice::Waits;
 use super::decision::{Decision, End, Letter};
 use super::entry::Entry;
-use super::journal::{Journal, MAX_VALUE_BYTES};
+use super::journal::{CANCELLED, Journal, MAX_VALUE_BYTES};
+use super::keys::Keys;
 use super::moment::{MOMENT, Moment};
 use super::pages::Reader;
-use super::rules;
 use super::runs::{Code, MAX_RESTARTS};
 use crate::object::{call, json::shown};
 use crate::{Failure, codes};
 
-/// The code of a fault that holds even a run which is only being started.
-pub(super) const BUG: u32 = codes::OBJECT + 500;
+/// The code of an exception that holds a run.
+const BUG: u32 = codes::OBJECT + 500;
 /// The most steps of a decision, and the fuel that a command needs for each. The same for bytes.
 const STEPS: (u64, u64) = (256, 100_000);
 const BYTES: (u64, u64) = (1 << 20, 50);
@@ -36,9 +37,16 @@ type Resume = Box<dyn FnMut() -> Result<Option<End>, Failure>>;
 /// A call or a request whose outcome the function has not seen.
 pub(super) struct Call {
     pub(super) is_http: bool,
-    pub(super) is_shielded: bool,
+    /// Whether it has been asked to stop, or been handed over at a restart.
+    pub(super) is_stopped: bool,
     /// The message that cancels it, if it is a child.
     pub(super) stop: Option<Letter>,
+}
+
+impl Call {
+    pub(super) fn can_stop(&self) -> bool {
+        !self.is_stopped && (self.is_http || self.stop.is_some())
+    }
 }
 
 /// The state of one turn.
@@ -69,24 +77,19 @@ pub(super) struct Replay {
     pub(super) begun: usize,
     /// The outcomes that the function has seen.
     pub(super) seen: usize,
-    time_ms: u64,
+    pub(super) time_ms: u64,
     /// New steps that no decision has taken yet, and the bytes of their messages.
     pub(super) backlog: VecDeque<(Entry, Option<Letter>)>,
     pub(super) backlog_bytes: usize,
-    /// The run's cancellations at its last turn.
-    cancels: u64,
     pub(super) calls: BTreeMap<usize, Call>,
     pub(super) waits: Waits,
-    /// How many steps of each likeness it has begun.
-    pub(super) alike: BTreeMap<u64, u64>,
+    pub(super) keys: Keys,
     pub(super) patches: Vec<(usize, String)>,
     /// The patches that the function has asked for.
     pub(super) asked_patches: Vec<String>,
-    /// How many blocks of each [`Shield`](super::steps::Shield) are running.
-    pub(super) shields: [u32; 3],
-    pub(super) ignores_cancel: bool,
-    /// Whether the function has seen a step fail.
-    pub(super) has_failed: bool,
+    pub(super) cancellation: Cancellation,
+    /// The steps that it had begun when it saw a failure, and the position of the first failure since then.
+    pub(super) first_failure: Option<(usize, usize)>,
     /// The first recorded step whose message this code would send otherwise.
     pub(super) edited: Option<String>,
     /// Where Rust code has last used `wf`.
@@ -127,8 +130,8 @@ pub fn resumable(
 impl Replay {
     pub(super) fn new(name: &str) -> Box<Self> {
         let (turn, resume, begun, seen, time_ms, backlog, backlog_bytes) = Default::default();
-        let (calls, waits, alike, patches, asked_patches, shields) = Default::default();
-        let (ignores_cancel, has_failed, edited, place, end, fault) = Default::default();
+        let (calls, waits, keys, patches, asked_patches, cancellation) = Default::default();
+        let (edited, place, end, fault) = Default::default();
         Box::new(Self {
             name: name.to_owned(),
             turn,
@@ -138,15 +141,13 @@ impl Replay {
             time_ms,
             backlog,
             backlog_bytes,
-            cancels: 0,
             calls,
             waits,
-            alike,
+            keys,
             patches,
             asked_patches,
-            shields,
-            ignores_cancel,
-            has_failed,
+            cancellation,
+            first_failure: None,
             edited,
             place,
             end,
@@ -154,10 +155,9 @@ impl Replay {
         })
     }
 
-    /// Whether it can go on as a replay would. That makes a trapped step's message again, and rejects a backlog.
+    /// Whether it can go on as a replay would. That makes a trapped step's message again.
     pub(super) fn suits(&self, journal: &Journal) -> bool {
         !journal.has_resends()
-            && (self.backlog.is_empty() || self.cancels == journal.turns.counts.cancels)
     }
 
     /// The journal must be in the state in which its last decision has left it, but for new inputs.
@@ -167,15 +167,11 @@ impl Replay {
         if self.resume.is_none() {
             self.patches = journal.patches();
         }
-        self.cancels = journal.turns.counts.cancels;
         let decision = Decision {
-            has_more: self.backlog.iter().any(|(entry, _)| entry.end.is_some()),
             base: journal.turns.nonce,
             counts: journal.turns.counts,
             nonce,
             now_ms,
-            owes_cancel: journal.owes_cancel,
-            strike: journal.turns.strike,
             ..Decision::default()
         };
         self.turn = Some(Turn {
@@ -239,15 +235,15 @@ impl Replay {
     fn judge(&self, end: Option<End>) -> Result<Option<End>, Failure> {
         let Turn { journal, is_interrupted, .. } = self.turn();
         let is_waiting = *is_interrupted || !self.calls.is_empty() || !self.waits.is_empty();
-        let problem = "it awaits something that is no step of `wf`";
         let end = match end {
+            None if self.is_overrun() && !is_interrupted => {
+                End::Failed { name: CANCELLED.to_owned(), message: String::new() }
+            }
             None if is_waiting => return Ok(None),
-            None if rules().is_second => return Err(bug(problem)),
-            None => End::Failed { name: "stalled".to_owned(), message: problem.to_owned() },
+            None => return Err(bug("it awaits something that is no step of `wf`")),
             Some(end) => end,
         };
-        let has_ended_before = journal.turns.is_cut && self.seen == journal.seen();
-        if self.is_replaying() && (!has_ended_before || self.next_recorded().is_some()) {
+        if self.is_bound() {
             let error = match &end {
                 End::Failed { name, message } => format!(", with {name}: {}", shown(message)),
                 End::Done(_) | End::Restart(_) => String::new(),
@@ -273,6 +269,10 @@ impl Replay {
     fn decide(&mut self) -> Decision {
         let (most, mut decision) = (self.turn().most, take(&mut self.turn_mut().decision));
         let mut bytes = 0;
+        if self.may_stop_steps() {
+            self.reject_new_steps();
+            decision.is_cut = self.recall(&mut decision);
+        }
         while decision.steps.len() < most.0
             && bytes < most.1
             && let Some((entry, letter)) = self.backlog.pop_front()
@@ -282,11 +282,16 @@ impl Replay {
             decision.letters.extend(letter);
         }
         self.backlog_bytes -= bytes;
-        decision.is_cut = !self.backlog.is_empty();
+        decision.is_cut |= !self.backlog.is_empty();
+        if !decision.is_cut && matches!(self.end, Some(End::Restart(_))) {
+            decision.is_cut = self.hand_over(&mut decision);
+        }
         if !decision.is_cut {
             (decision.released, decision.end) = (take(&mut self.waits.released), self.end.take());
         }
+        self.judge_cancelled(&mut decision);
         decision.has_more |= decision.is_cut;
+        decision.resume_from = self.resume_from();
         (decision.due_ms, decision.is_calling) = (self.waits.next_ms(), !self.calls.is_empty());
         decision
     }
@@ -296,12 +301,20 @@ impl Replay {
         journal.step_count() > 0 && self.seen <= journal.seen()
     }
 
+    /// Whether the journal may depend on what the running code does. After a decision that was cut, a resumption, or
+    /// steps that were taken back, the code after the last step and the last outcome is new, although it is replayed.
+    pub(super) fn is_bound(&self) -> bool {
+        let journal = &self.turn().journal;
+        let is_open = journal.turns.is_cut && self.seen == journal.seen();
+        self.is_replaying() && (!is_open || self.next_recorded().is_some())
+    }
+
     /// Gives the function the time and the random numbers that follow its latest outcome.
     pub(super) fn set_moment(&mut self, time_ms: u64) {
         self.time_ms = self.time_ms.max(time_ms);
         let (seed, stream) = (self.turn().journal.seed, (self.seen as u64) << 32);
-        let is_replaying = self.is_replaying();
-        MOMENT.set(Some(Moment { time_ms: self.time_ms, seed, stream, is_replaying }));
+        let (is_replaying, is_bound) = (self.is_replaying(), self.is_bound());
+        MOMENT.set(Some(Moment { time_ms: self.time_ms, seed, stream, is_replaying, is_bound }));
     }
 
     /// The recorded step that the function has to begin next. It need not ask for a patch again.

@@ -4,34 +4,35 @@
 
 use serde::Deserialize;
 
+use super::bugs::is_trap;
 use super::children::tell_parent;
 use super::commit::{commit, raw};
 use super::decision::{Decision, End};
+use super::earlier;
 use super::entry::{Ending, Kind};
-use super::journal::{CANCELLED, Journal, MAX_RUN_BYTES, MAX_VALUE_BYTES, Resend, Turns, cut};
-use super::pages::SIGNALS_IN_ROW;
-use super::rules;
+use super::journal::{
+    INTERRUPTED, Journal, MAX_RUN_BYTES, MAX_VALUE_BYTES, Resend, Status, Turns, cut,
+};
 use super::store::{RETRY_MS, RunId, TIMER_PREFIX, recall_key};
-use super::turns::{advance, ask};
+use super::turns::{ask, take_at_once};
+use super::{holds, resume};
+use crate::http::RECALLED;
 use crate::mail::{Outcome, Refused};
 use crate::object::call::{self, Running};
 use crate::object::machine::{key_text, split};
 use crate::object::rows::Address;
 use crate::object::{Error, ErrorKind, Methods, added, json};
 use crate::timers::Scope;
-use crate::{Context, Failure, QueryContext, Response, codes};
+use crate::{Context, Failure, QueryContext, Response};
 
 const MAX_NAME_BYTES: usize = 256;
 /// Leaves room in the keys of all rows that a run will need.
 const MAX_KEY_BYTES: usize = 16 * 1024;
-/// With `workflows: 2`.
 const MAX_SIGNALS: usize = 10_000;
-/// One command may restart a run for each kept signal. Many more restarts are an endless loop.
-pub(super) const MAX_RESTARTS: usize = 2 * SIGNALS_IN_ROW;
+/// So many restarts in a row without a step are an endless loop.
+pub(super) const MAX_RESTARTS: usize = 200;
 /// The step in the token of a turn's letter.
 pub(crate) const TURN: usize = u32::MAX as usize;
-/// The node's code for a request that was recalled without an effect.
-pub(crate) const RECALLED: u32 = codes::OBJECT + 499;
 /// The commands that a node gives a step's callback: its attempts beforehand, and the error after a failure.
 const TRIED: &[u8] = b"$tried ";
 const ASIDE: &[u8] = b"$aside ";
@@ -45,6 +46,8 @@ pub(super) enum Next {
     Turn,
     /// The same for one that a full queue may delay.
     TurnIfRoom,
+    /// The same in a step's callback, which the node calls again with `$aside` if it fails.
+    TurnAtOnce,
     Rest,
     /// It waits for an answer.
     Wait,
@@ -92,7 +95,8 @@ pub(super) fn new_journal(
     check_len("the key of an object with runs", run.object.key, MAX_KEY_BYTES)?;
     if context.contains(&run.row()?) {
         let message = format!(
-            "{} has a run {:?} already, which is kept for 7 days after its end: choose another name",
+            "{} has a run {:?} already, which is kept for 7 days after its end: choose another \
+             name, or free that of an ended run with `cx.forget`",
             run.object,
             json::shown(run.name)
         );
@@ -100,7 +104,9 @@ pub(super) fn new_journal(
     }
     let what = "the JSON of a run's arguments";
     check_len(what, arguments, MAX_VALUE_BYTES)?;
-    Ok(Journal::new(context, workflow, raw(what, arguments.to_owned())?))
+    let mut journal = Journal::new(context, workflow, raw(what, arguments.to_owned())?);
+    journal.take_cause(context, run.name);
+    Ok(journal)
 }
 
 /// Starts a run of the running call's object. Its function begins when the method has returned.
@@ -115,18 +121,14 @@ pub fn start(name: &str, workflow: &str, arguments: &str) -> Result<(), Failure>
 pub fn signal(name: &str, signal: &str, value: &str) -> Result<bool, Failure> {
     check_len("a signal's name", signal, MAX_NAME_BYTES)?;
     check_len("the JSON of a signal's value", value, MAX_VALUE_BYTES)?;
-    let (most, most_bytes) = match rules().is_second {
-        true => (MAX_SIGNALS, MAX_RUN_BYTES),
-        false => (SIGNALS_IN_ROW, MAX_VALUE_BYTES),
-    };
     change(name, |journal| {
         journal.signals.push((signal.to_owned(), value.to_owned()));
         journal.turns.counts.signals += 1;
         let (count, bytes) = journal.kept();
-        if count > most || bytes > most_bytes {
+        if count > MAX_SIGNALS || bytes > MAX_RUN_BYTES {
             let message = format!(
-                "the run {:?} keeps at most {most} signals of {most_bytes} bytes in all: try again \
-                 when it has taken some",
+                "the run {:?} keeps at most {MAX_SIGNALS} signals of {MAX_RUN_BYTES} bytes in all: \
+                 try again when it has taken some",
                 json::shown(name)
             );
             return Err(Error::named(ErrorKind::Exhausted, "too_many_signals", message).into());
@@ -160,7 +162,7 @@ fn change(
 }
 
 fn defer(call: &Running<'_, '_>, run: RunId<'_>, journal: &mut Journal) -> Result<(), Failure> {
-    call.note_write();
+    call.require_alive();
     run.put(call.writer(), journal)?;
     let mut due = call.due_runs.borrow_mut();
     if !due.iter().any(|name| name == run.name) {
@@ -169,13 +171,13 @@ fn defer(call: &Running<'_, '_>, run: RunId<'_>, journal: &mut Journal) -> Resul
     Ok(())
 }
 
-/// Advances the runs that a method has started, signalled or cancelled.
-pub(in crate::object) fn advance_due(call: &Running<'_, '_>, code: Code) -> Result<(), Failure> {
+/// Asks for the turns of the runs that a method has started, signalled or cancelled.
+pub(in crate::object) fn advance_due(call: &Running<'_, '_>) -> Result<(), Failure> {
     for name in &call.due_runs.take() {
         let run = RunId { object: call.object, name };
-        let journal = run.require(call.reader)?;
+        let mut journal = run.require(call.reader)?;
         let is_start = journal.turns.counts.inputs == 0;
-        let mut journal = advance(call.writer(), code, run, journal, is_start)?;
+        ask(call.writer(), run, &mut journal, is_start)?;
         run.save(call.writer(), &mut journal, None, false)?;
     }
     Ok(())
@@ -197,11 +199,16 @@ pub(super) fn on_event<O: Methods>(
     let listed = journal.summary.clone();
     Running::new::<O>((context, Some(context)), run.object, &listed.workflow).run(|| {
         let Some(next) = record(run, &mut journal)? else { return Ok(false) };
-        if matches!(next, Next::Turn | Next::TurnIfRoom) && journal.is_running() {
+        if !matches!(next, Next::Rest | Next::Wait) && journal.is_running() {
             journal.turns.counts.inputs += 1;
-            let is_new_work = matches!(next, Next::TurnIfRoom);
-            journal = advance(context, code_of::<O>(scope), run, journal, is_new_work)?;
+            match next {
+                Next::TurnAtOnce => {
+                    journal = take_at_once(context, code_of::<O>(scope), run, journal)?;
+                }
+                _ => ask(context, run, &mut journal, matches!(next, Next::TurnIfRoom))?,
+            }
         }
+        holds::share(context, run, &mut journal, &listed)?;
         run.save(context, &mut journal, Some(&listed), matches!(next, Next::Wait)).map(|()| true)
     })
 }
@@ -220,9 +227,11 @@ pub(crate) fn on_callback<O: Methods>(
 ) -> Result<Response, Failure> {
     let (run, mut news) = ((added::scope::<O>(token.of.as_bytes())?, token.name), String::new());
     let text = |prefix| command.strip_prefix(prefix).map(String::from_utf8_lossy);
-    let mut may_be_recalled = token.step != TURN && text(TRIED).is_none();
+    // Whether this ends a step that the journal no longer has.
+    let mut is_stray = token.step != TURN && text(TRIED).is_none();
+    let is_done = matches!(outcome, Outcome::Done(_));
     on_event::<O>(context, run, |run, journal| {
-        may_be_recalled &= journal.turns.counts.cancels > 0;
+        is_stray &= journal.id != token.id;
         let (was_held, aside) = (journal.summary.held.is_some(), text(ASIDE));
         let next = match text(TRIED) {
             _ if journal.id != token.id => None,
@@ -253,7 +262,8 @@ pub(crate) fn on_callback<O: Methods>(
         }
         Ok(next)
     })?;
-    if may_be_recalled {
+    if is_stray {
+        earlier::forget(context, run, &token.encode(), is_done)?;
         context.delete(&recall_key(&token.encode()));
     }
     Ok(news.into())
@@ -268,37 +278,40 @@ fn on_answer(
     outcome: Outcome,
 ) -> Result<Option<Next>, Failure> {
     let entry = journal.entry(run.reader(context), step)?;
+    // An older SDK recalls a request without marking it.
+    if entry.kind == Kind::Http && (entry.is_stopped || journal.turns.counts.cancels > 0) {
+        context.delete(&recall_key(&run.token(journal.id, step)));
+    }
     let last_response = matches!(outcome, Outcome::Unknown(_)).then(|| context.last_response());
     let ending = match outcome {
-        // It has started.
-        Outcome::Done(_) if entry.is_child => return Ok(None),
+        // It has started. If that took a second message, a turn ends the hold, which would last until its end.
+        Outcome::Done(_) if entry.is_child => {
+            if journal.turns.trapped.get(&step) != Some(&Resend::Sent) {
+                return Ok(None);
+            }
+            journal.turns.trapped.remove(&step);
+            return Ok(Some(if journal.summary.held.is_some() { Next::Turn } else { Next::Rest }));
+        }
         Outcome::Refused(Refused { code: RECALLED, .. }) if entry.kind == Kind::Http => {
-            Ending::Cancelled
+            journal.stopped()
         }
         Outcome::Refused(refused)
-            if is_trap(&refused)
-                && entry.is_pending()
-                && journal.is_running()
-                && rules().is_second =>
+            if is_trap(&refused) && entry.is_pending() && journal.is_running() =>
         {
             let told = String::from_utf8_lossy(&refused.data);
             let error = entry.tried.as_ref().map_or(&*told, |(_, error)| error);
             let cause = format!("step {}, {}, failed: {error}", step + 1, entry.describe());
+            let is_stopped = entry.is_stopped || journal.owes_cancel;
             journal.hold(context.time_ms(), &cause);
             journal.turns.trapped.insert(step, Resend::Waiting);
-            // A cancellation has to find it anew.
-            journal.turns.strike.recalled = journal.turns.strike.recalled.min(step);
-            return Ok(Some(if journal.owes_cancel { Next::Turn } else { Next::Rest }));
+            return Ok(Some(if is_stopped { Next::Turn } else { Next::Rest }));
         }
         outcome => outcome.into(),
     };
     let last_response = last_response.flatten().map(|response| response.encode());
-    Ok(journal.answer(run.writer(context), step, ending, last_response)?.then_some(Next::Turn))
-}
-
-/// Whether a method had a fault, as the node reports it, and did not refuse.
-fn is_trap(Refused { code, data }: &Refused) -> bool {
-    *code == codes::UNREADABLE || (*code == codes::OBJECT + 500 && data.starts_with(b"internal: "))
+    Ok(journal
+        .answer(run.writer(context), step, ending, last_response)?
+        .then_some(Next::TurnAtOnce))
 }
 
 /// `failure` is that of a first attempt to store the decision.
@@ -324,6 +337,10 @@ fn on_decision(
             }
             return Ok(Some(next));
         }
+        (_, Outcome::Refused(_)) if journal.drop_trapped_steps() => {
+            journal.turns.is_asked = false;
+            return Ok(Some(Next::Turn));
+        }
         (_, Outcome::Refused(refused)) => refused.failure().message,
         (_, Outcome::Unknown(_)) => "an operator dropped the letter for its turn".to_owned(),
     };
@@ -332,8 +349,7 @@ fn on_decision(
     Ok(Some(Next::Rest))
 }
 
-/// Says whether the timer was that of a running run. `has_failed`: its last firing has, which was a fault of the
-/// function or took too much fuel.
+/// Says whether the timer was that of a running run. `has_failed`: its last firing has.
 pub(crate) fn on_timer<O: Methods>(
     scope: &'static Scope,
     context: &Context<'_>,
@@ -437,7 +453,7 @@ fn operate<O: Methods>(
         name: String,
         #[serde(default)]
         force: bool,
-        /// A run that is gone is no error.
+        /// The node retries held runs: one that is gone is no error, and one that has failed stays so.
         #[serde(default)]
         quiet: bool,
     }
@@ -448,6 +464,9 @@ fn operate<O: Methods>(
     let run = RunId { object: Address { scope, key: key_text(&key)? }, name: &name };
     let mut is_held = false;
     let was_running = on_event::<O>(context, (scope, &name), |run, journal| {
+        if is_retry && !quiet && journal.summary.status == Status::Failed {
+            return resume::for_operator(context, run, journal).map(|()| Some(Next::Turn));
+        }
         if !journal.is_running() {
             return Ok(None);
         }
@@ -463,7 +482,12 @@ fn operate<O: Methods>(
         }
         journal.cancel();
         match force {
-            true => give_up(context, run, journal, (CANCELLED, "the run was ended by force")),
+            true => give_up(
+                context,
+                run,
+                journal,
+                (INTERRUPTED, "the run was ended by force, without its clean-up"),
+            ),
             false => Ok(Some(Next::Turn)),
         }
     })?;

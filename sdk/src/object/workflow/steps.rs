@@ -4,13 +4,13 @@ use std::borrow::Cow;
 
 use super::children::{self, Child};
 use super::decision::Letter;
-use super::entry::{Ending, Entry, Kind, fingerprint};
+use super::entry::{Entry, Kind, fingerprint};
 use super::journal::{MAX_RUN_BYTES, MAX_STEPS, Resend};
-use super::replay::{Call, Replay, attempt, blame, mismatch, reading, try_with, with};
-use super::rules;
+use super::replay::{Call, Replay, attempt, blame, bug, mismatch, reading, with};
 use super::runs::Token;
+use super::source_hash;
 use crate::http::{Request, Response, terms::is_term};
-use crate::mail::{Destination, Message, Outcome};
+use crate::mail::{Destination, Message};
 use crate::object::{call, json::shown, machine, pending::wire, post};
 use crate::{Failure, codes};
 
@@ -18,33 +18,10 @@ use crate::{Failure, codes};
 pub const NEVER: usize = MAX_STEPS;
 const MAX_PATCHES: usize = 256;
 
-/// A kind of code during which a cancellation waits.
-#[derive(Clone, Copy)]
-pub enum Shield {
-    /// The handling of an error.
-    Catch,
-    /// Code that runs however a block ends.
-    Finally,
-    /// `wf.shield`.
-    Explicit,
-}
-
 impl Replay {
-    fn has(&self, shield: Shield) -> bool {
-        self.shields[shield as usize] > 0
-    }
-
-    /// Whether a cancellation must leave the sleeps and signals alone.
-    pub(super) fn shields_waits(&self) -> bool {
-        self.ignores_cancel
-            || self.has(Shield::Explicit)
-            || (self.has(Shield::Finally) && rules().is_second)
-    }
-
-    /// Under the first rules, a run may be compensating once any step has failed.
-    fn shields_calls(&self) -> bool {
-        let is_undoing = if rules().is_second { self.has(Shield::Catch) } else { self.has_failed };
-        is_undoing || self.has(Shield::Finally) || self.shields_waits()
+    /// Whether the function has begun it, and not seen its outcome.
+    pub(super) fn is_pending(&self, step: usize) -> bool {
+        self.calls.contains_key(&step) || self.waits.has(step)
     }
 
     fn next_number(&self) -> usize {
@@ -52,11 +29,12 @@ impl Replay {
         self.next_recorded().unwrap_or(count + self.backlog.len())
     }
 
-    /// Matches a step with the next recorded one, if there is any. Gives its time and whether it has ended.
-    fn repeat(&mut self, new: &Entry) -> Result<Option<(Option<u64>, bool)>, Failure> {
+    /// Matches a step with the next recorded one, if there is any. Gives its time, whether it has ended, and
+    /// whether it was stopped.
+    fn repeat(&mut self, new: &Entry) -> Result<Option<(Option<u64>, bool, bool)>, Failure> {
         let Some(step) = self.next_recorded() else { return Ok(None) };
         let old: Cow<'_, Entry> = reading(|at| self.turn().journal.entry(at, step))?;
-        let state = (old.due_ms, old.end.is_some());
+        let state = (old.due_ms, old.end.is_some(), old.is_stopped);
         if !old.is_like(new) && old.describe() != new.describe() {
             return Err(self.differs(step, &format!("is now {}", new.describe())));
         } else if !old.is_like(new) {
@@ -70,9 +48,10 @@ impl Replay {
             self.edited.get_or_insert(what);
         } else if old.hash != new.hash {
             let what = format!("step {}, {}, now has other arguments", step + 1, old.describe());
-            if old.code == rules().code {
+            if old.code == source_hash() {
                 return Err(mismatch(what + NOT_DETERMINISTIC));
             }
+            self.note_edit(new);
             self.edited.get_or_insert(what);
         }
         self.begun = step + 1;
@@ -89,8 +68,6 @@ impl Replay {
             );
             return Err(Failure::new(codes::UNWRITABLE, message));
         }
-        // Its outcome has to be stored before the function sees it.
-        self.turn_mut().decision.has_more |= entry.end.is_some();
         self.backlog_bytes += letter.as_ref().map_or(0, |letter| letter.parts[1].len());
         self.backlog.push_back((entry, letter));
         self.begun = step + 1;
@@ -110,26 +87,18 @@ impl Replay {
         message: Message<'_>,
         check: &dyn Fn() -> Result<(), Failure>,
     ) -> Result<usize, Failure> {
-        let (step, is_shielded) = (self.next_number(), self.shields_calls());
-        let is_recorded = self.repeat(&entry)?.is_some();
-        let earlier = *self.alike.entry(entry.likeness()).and_modify(|it| *it += 1).or_default();
+        let (step, recorded) = (self.next_number(), self.repeat(&entry)?);
+        let (is_recorded, is_stopped) = (recorded.is_some(), matches!(recorded, Some((.., true))));
+        let identity = self.identify(&entry, message);
         let is_http = entry.kind == Kind::Http;
-        self.calls.insert(step, Call { is_http, is_shielded, stop: None });
+        self.calls.insert(step, Call { is_http, is_stopped, stop: None });
         let turn = self.turn();
-        // It counts the steps that are alike, since a step's number and its arguments can differ after a restore.
-        // Another keyspace would not answer a repeat, and the run needs the answer.
-        let cause = || match message.to {
-            Destination::Keyspace(_) => Vec::new(),
-            _ => {
-                let seed = turn.journal.seed.map(u64::to_le_bytes);
-                [seed.as_flattened(), &earlier.to_le_bytes(), entry.method.as_bytes()].concat()
-            }
+        let parts = |token: &[u8], from: &[u8]| {
+            self.parts(identity, &entry, message.with_sender(from).with_token(token))
         };
-        let letter = || Letter {
-            step: Some(step),
-            to: message.to.into(),
-            parts: [message.key.into(), message.payload.into(), cause()],
-        };
+        let to = message.to;
+        let letter =
+            || Letter { step: Some(step), to: to.into(), parts: self.with_token(step, parts) };
         if is_recorded {
             let is_due = turn.journal.turns.trapped.get(&step) == Some(&Resend::Due);
             let bytes = || turn.decision.letters.iter().map(|it| it.parts[1].len()).sum::<usize>();
@@ -140,16 +109,13 @@ impl Replay {
             return Ok(step);
         }
         let fits = |token: &[u8], from: &[u8]| message.with_sender(from).with_token(token).check();
-        let outcome = match check().and_then(|()| self.with_token(step, fits)) {
-            _ if turn.decision.owes_cancel && !is_shielded => Err(Ending::Cancelled),
-            Err(failure) => Err(Outcome::Refused(failure.into()).into()),
-            Ok(()) => Ok(letter()),
-        };
-        entry.code = rules().code;
-        match outcome {
-            Ok(letter) => self.append(entry, Some(letter))?,
-            Err(ending) => self.append(Entry { end: Some((0, ending)), ..entry }, None)?,
+        if let Err(failure) = check().and_then(|()| self.with_token(step, fits)) {
+            let (step, what) = (step + 1, entry.describe());
+            return Err(bug(format!("step {step}, {what}, cannot be sent: {}", failure.message)));
         }
+        let letter = letter();
+        entry.code = source_hash();
+        self.append(entry, Some(letter))?;
         Ok(step)
     }
 
@@ -158,7 +124,7 @@ impl Replay {
         let (step, signal) =
             (self.next_number(), (entry.kind == Kind::Signal).then(|| entry.target.clone()));
         let (due_ms, has_ended) = match self.repeat(&entry)? {
-            Some(recorded) => recorded,
+            Some((due_ms, has_ended, _)) => (due_ms, has_ended),
             None => (entry.due_ms, self.append(entry, None).map(|()| false)?),
         };
         self.waits.add(step, self.seen, signal, due_ms, has_ended);
@@ -245,7 +211,10 @@ pub fn child(key: &str, name: &str, start: &[u8]) -> usize {
         let of = workflow.split_once('.').map_or("", |(of, _)| of);
         let parent = |token: &[u8], _: &[u8]| String::from_utf8_lossy(token).into_owned();
         let child = Child::new(of, name, replay.with_token(replay.next_number(), parent));
-        let payload = [&child.message(children::START)?, start].concat();
+        let is_resumed =
+            replay.turn().journal.turns.resumed_children.contains(&replay.next_number());
+        let order = if is_resumed { children::AGAIN } else { children::START };
+        let payload = [&child.message(order)?, start].concat();
         let message = Message::new(Destination::Own, key.as_bytes(), &payload);
         let step = replay.send(entry, message, &|| Ok(()))?;
         let parts = [key.into(), child.message(children::STOP)?, Vec::new()];
@@ -286,31 +255,6 @@ pub fn until(due_ms: Option<u64>) -> usize {
 /// Whether the run takes the newer code of this name.
 pub fn patched(name: &str) -> bool {
     attempt(|replay| replay.patched(name)) == Some(true)
-}
-
-/// Keeps a cancellation from rejecting any further step.
-pub fn ignore_cancel() {
-    with(|replay| replay.ignores_cancel = true);
-}
-
-/// Enters or leaves shielded code. Outside a workflow it does nothing.
-pub fn shield(kind: Shield, is_entered: bool) {
-    try_with(|replay| {
-        let count = &mut replay.shields[kind as usize];
-        *count = count.saturating_add_signed(if is_entered { 1 } else { -1 });
-    });
-}
-
-/// Owes the cancellation again if it was spent on this step, from which it cannot reach the function.
-pub fn cancel_again(step: usize) {
-    try_with(|replay| {
-        let decision = &mut replay.turn_mut().decision;
-        if !super::moment::is_replaying()
-            && decision.strike.spent_on.take_if(|it| *it == step).is_some()
-        {
-            (decision.owes_cancel, decision.strike.doomed) = (true, 0);
-        }
-    });
 }
 
 /// The run's name.

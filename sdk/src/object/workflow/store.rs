@@ -16,7 +16,7 @@ use crate::{Buffer, Context, Failure, QueryContext, codes};
 pub(super) const SUMMARIES: u8 = 11;
 /// The same for the row of a held run, and for that of a request which is not to be tried again.
 const HELD: u8 = 13;
-const RECALLED: u8 = 14;
+pub(super) const RECALLED: u8 = 14;
 pub(super) const TIMER_PREFIX: &str = "raftkv:run:";
 /// The timer's call while the run sleeps. A version without workflows lacks it, so the timer fails and waits.
 const RESUME: &[u8] = b"$resume {}";

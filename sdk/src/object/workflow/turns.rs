@@ -1,4 +1,4 @@
-//! Gives a run its turns: within the command that needs one, or on the leader's *runner*, which a letter asks.
+//! Gives a run its turns: on the leader's *runner*, which a letter asks, or within the callback of an early step.
 //!
 //! The runner calls the query `$turn` until it has a decision, and the letter's callback stores that.
 //! `docs/plugin-abi.md` has the bytes.
@@ -9,16 +9,15 @@ use std::cell::RefCell;
 use super::commit::commit;
 use super::decision::Decision;
 use super::journal::Journal;
-use super::replay::{BUG, Replay};
-use super::rules;
-use super::runs::{Code, MAX_RESTARTS, TURN, code_of};
+use super::replay::Replay;
+use super::runs::{Code, TURN, code_of};
 use super::store::{RunId, summary_key};
-use crate::mail::{Destination, Message, OUTBOX_FULL, flags};
+use crate::mail::{Destination, Message, flags};
 use crate::object::call::Running;
 use crate::object::rows::Address;
-use crate::object::{Error, Methods, added, json};
+use crate::object::{Methods, added, json};
 use crate::storage::Key;
-use crate::{Context, Failure, QueryContext, Response, codes};
+use crate::{Context, Failure, QueryContext, Response};
 
 /// The first byte of a request that goes on with a turn, and of one that only replays.
 pub(crate) const GO_ON: u8 = b'm';
@@ -34,8 +33,8 @@ pub(crate) const DECIDED: u8 = b'd';
 const KEEP: u8 = 1;
 const RECALLS: u8 = 2;
 pub(crate) const ENDS: u8 = 4;
-/// A shorter run that waits for no answer is cheaper to replay than to keep.
-const KEPT_STEPS: usize = 8;
+/// A run with up to this many steps is cheaper to replay for each answer than to keep on the runner.
+const FEW_STEPS: usize = 8;
 /// An instance serves one run. Natively, a test's runs share the thread.
 const MOST_PARKED: usize = if cfg!(target_arch = "wasm32") { 1 } else { 64 };
 
@@ -47,50 +46,32 @@ thread_local! {
     static PARKED: RefCell<Option<Vec<Parked>>> = const { RefCell::new(None) };
 }
 
-/// Has the function see a run's new inputs.
-pub(super) fn advance(
+/// Has a short run see an answer within its callback, which saves the runner's commit.
+///
+/// The decision is one that the runner could have made. After a fault nothing is stored: the runner meets the same
+/// fault and reports it. After a trap or a failure the node calls again with `$aside`, which leaves the turn to the
+/// runner. No other command has that second chance, so no other takes a turn.
+pub(super) fn take_at_once(
     context: &Context<'_>,
     code: Code,
     run: RunId<'_>,
     mut journal: Journal,
-    is_new_work: bool,
 ) -> Result<Journal, Failure> {
-    let is_start = journal.turns.counts.inputs == 0;
-    let mut suspended = None;
-    for _ in 0..2 * MAX_RESTARTS {
-        let is_aside = journal.turns.is_aside || journal.needs_turn() || journal.is_long();
-        if rules().is_second || is_aside {
-            break;
-        }
-        let (mut replay, decided): (Box<Replay>, _);
-        replay = suspended.take().unwrap_or_else(|| Replay::new(run.name));
-        // No instance of the runner has the new nonce.
-        let nonce = journal.turns.nonce.wrapping_add((journal.turns.nonce != 0).into());
+    let is_short = journal.step_count() <= FEW_STEPS && !journal.is_long();
+    if is_short && !journal.turns.is_aside && !journal.needs_turn() {
+        let nonce = journal.turns.fresh_nonce();
+        let mut replay = Replay::new(run.name);
         replay.begin_turn(journal, nonce, false);
-        (replay, decided) = replay.run(code, usize::MAX);
+        let (mut replay, decided) = replay.run(code, usize::MAX);
         journal = replay.end_turn();
-        let decision = match decided {
-            Err(fault) if is_start && fault.code != BUG => {
-                return Err(of_run(run, &journal, fault));
-            }
-            Ok(Some(decision)) => decision,
-            // The runner meets the same fault, and reports it.
-            _ => break,
-        };
-        suspended = decision.end.is_none().then_some(replay);
-        match commit(context, run, &mut journal, decision) {
-            Ok(true) => {}
-            Ok(false) => return Ok(journal),
-            Err(failure) if failure.message.starts_with(OUTBOX_FULL) => return Err(failure),
-            Err(failure) => return Err(of_run(run, &journal, failure)),
+        if let Ok(Some(decision)) = decided
+            && !decision.recalls()
+            && !commit(context, run, &mut journal, decision)?
+        {
+            return Ok(journal);
         }
     }
-    ask(context, run, &mut journal, is_new_work).map(|()| journal)
-}
-
-fn of_run(run: RunId<'_>, journal: &Journal, failure: Failure) -> Failure {
-    let code = if failure.code == codes::UNREADABLE { failure.code } else { codes::UNWRITABLE };
-    Failure::new(code, run.describe(journal, Error::from(failure).message()))
+    ask(context, run, &mut journal, false).map(|()| journal)
 }
 
 /// Sends the letter for a turn, unless the run has one. Only new work can find the runner's queue full.
@@ -200,14 +181,15 @@ fn answer<O: 'static>(
     if replay.turn().is_check {
         return Ok(respond(NOTHING, &replay.edited.unwrap_or_default()));
     }
-    replay.end_turn();
-    let is_busy = decision.is_calling || decision.has_more || replay.begun >= KEPT_STEPS;
+    let journal = replay.end_turn();
+    let gets_answers = decision.is_calling && (journal.turns.is_aside || journal.is_long());
+    let is_busy = gets_answers || decision.has_more || replay.begun > FEW_STEPS;
     let bits = match decision.end {
         Some(_) => ENDS,
         None if is_busy => KEEP,
         None => 0,
     };
-    let recalls = if decision.recalled.is_empty() { 0 } else { RECALLS };
+    let recalls = if decision.recalls() { RECALLS } else { 0 };
     let mut bytes = [MARK, &[DECIDED, bits | recalls]].concat();
     decision.encode(&mut bytes)?;
     if bits == KEEP {

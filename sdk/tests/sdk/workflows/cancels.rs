@@ -1,11 +1,10 @@
 //! Cancellations that meet a time-out, a restart, or a run that goes on.
 
-use raft_kv_sdk::http::Response;
 use raft_kv_sdk::object::workflow::{Winner, Workflow, race};
 use raft_kv_sdk::{prelude::*, testing::TestObjects};
 use serde_json::Value;
 
-#[object]
+#[object(workflows = 2)]
 pub struct Job {}
 
 #[methods]
@@ -21,14 +20,15 @@ impl Job {
 
     #[workflow]
     async fn charge(wf: Workflow) -> bool {
-        let charge = wf.http("payments").post("/", &());
+        let charge = wf.keyspace("payments").send("k", "charge");
         matches!(race(charge, wf.sleep(seconds(30))).await, Winner::First(Ok(_)))
     }
 
     #[workflow]
-    async fn stubborn(wf: Workflow, round: u8) {
-        _ = wf.sleep(days(1)).await;
-        _ = wf.sleep(days(1)).await;
+    async fn stubborn(wf: Workflow, round: u32) {
+        for _ in 0..200 {
+            _ = wf.sleep(days(1)).await;
+        }
         wf.restart(round + 1).await
     }
 }
@@ -48,17 +48,15 @@ fn cancel(jobs: &mut TestObjects<Job>, name: &str) -> Result<Value> {
 #[test]
 fn a_cancellation_does_not_win_a_race_against_a_call_under_way() -> Result {
     let mut jobs = begun();
-    jobs.on_http("payments", |_| Response::new(200));
+    jobs.on_keyspace("payments", |_| Ok(Vec::new()));
     assert_eq!(cancel(&mut jobs, "charge")?["result"], true);
     Ok(())
 }
 
 #[test]
-fn each_cancellation_is_delivered_once_also_across_a_restart() -> Result {
-    let mut jobs = begun();
-    assert_eq!(cancel(&mut jobs, "stubborn")?["steps"][1]["status"], "waiting");
-    let run = cancel(&mut jobs, "stubborn")?;
-    assert!(run["arguments"]["round"] == 1 && run["steps"][0]["status"] == "waiting", "{run}");
+fn a_loop_that_ignores_a_cancellation_ends_and_says_so() -> Result {
+    let run = cancel(&mut begun(), "stubborn")?;
+    assert_eq!([&run["status"], &run["error"]["name"]], ["cancelled", "cleanup_interrupted"]);
     Ok(())
 }
 

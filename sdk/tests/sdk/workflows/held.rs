@@ -1,4 +1,4 @@
-//! Bugs and cancellations under `workflows = 2`.
+//! Bugs and cancellations.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -165,7 +165,7 @@ fn an_internal_error_and_code_that_does_not_replay_hold_the_run() {
 
 #[test]
 fn a_cancellation_stops_a_retried_request_whatever_has_failed_before() -> Result {
-    for (status, ending) in [(503, "cancelled"), (500, "outcome_unknown")] {
+    for (status, ending) in [(429, "cancelled"), (503, "outcome_unknown")] {
         let (mut orders, api) = placed("ship", json!({ "/coupon": 404, "/ship": status }));
         orders.deliver()?;
         orders.of::<Order>().cancel("o", "run", false)?;
@@ -181,14 +181,14 @@ fn a_cancellation_stops_a_retried_request_whatever_has_failed_before() -> Result
 #[test]
 fn a_cancellation_waits_for_a_compensation_and_for_a_shield() -> Result {
     for (statuses, expected, error) in [
-        (json!({ "/ship": 400, "/release": 503 }), "/release/apologize", "http_error"),
-        (json!({ "/bill": 503 }), "/ship/bill/thank", "cancelled"),
+        (json!({ "/ship": 400, "/release": 429 }), "/release/apologize", "http_error"),
+        (json!({ "/bill": 429 }), "/ship/bill/thank", "cancelled"),
     ] {
         let (mut orders, api) = placed("ship", statuses);
         orders.deliver()?;
         orders.of::<Order>().cancel("o", "run", false)?;
         api.lock().unwrap().0 = json!({});
-        orders.run_for(hours(1))?;
+        orders.run_for(hours(2))?;
         assert_eq!(api.lock().unwrap().1, format!("/coupon/reserve{expected}"));
         assert_eq!(run(&mut orders)["error"]["name"], error);
     }
@@ -197,7 +197,7 @@ fn a_cancellation_waits_for_a_compensation_and_for_a_shield() -> Result {
 
 #[test]
 fn a_cancellation_is_not_spent_on_the_loser_of_a_race() -> Result {
-    let (mut orders, api) = placed("race", json!({ "/slow": 503 }));
+    let (mut orders, api) = placed("race", json!({ "/slow": 429 }));
     orders.deliver()?;
     orders.of::<Order>().cancel("o", "run", false)?;
     orders.deliver()?;

@@ -1,20 +1,23 @@
 //! Drawn programs, whose inputs arrive at drawn moments: also between a turn and the storing of its decision.
 
+mod game;
+mod keys;
 mod shard;
 
 use std::cell::RefCell;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use raft_kv_sdk::object::workflow::{StepError, Winner, Workflow, all, race};
-use raft_kv_sdk::{Failure, Random, prelude::*};
+use raft_kv_sdk::{Random, prelude::*};
 use serde_json::{Value, json};
 
+use self::game::{Outcome, play};
 use self::shard::{Letter, Shard};
 
 #[stored]
 #[derive(Clone)]
 pub enum Op {
     Call(u32),
+    Request(u32),
     Fail,
     Sleep,
     Signal,
@@ -23,20 +26,27 @@ pub enum Op {
     Race,
     Each(Vec<Op>),
     All(Vec<Op>),
+    /// The same, but it ignores their errors.
+    Settled(Vec<Op>),
     Catch(Box<Op>),
+    /// Undoes its operation after any error.
+    Undo(Box<Op>, u32),
     Finally(Box<Op>, u32),
-    Child(u32, Box<Op>),
+    /// A run restarts for each further operation.
+    Child(u32, Vec<Op>),
+    /// A child that nothing awaits.
+    Detached(u32, Vec<Op>),
 }
 
-#[object(workflows = 2)]
+#[object(with(keys::Biller), workflows = 2)]
 pub struct Player {
     effects: Vec<String>,
 }
 
 #[methods]
 impl Player {
-    pub fn begin(&mut self, cx: &Cx, op: Op) {
-        cx.start("run").play(op, false);
+    pub fn begin(&mut self, cx: &Cx, rounds: Vec<Op>) {
+        cx.start("run").play(rounds, Vec::new());
     }
 
     pub fn give(&mut self, cx: &Cx, value: u32) -> bool {
@@ -60,9 +70,12 @@ impl Player {
 
     /// Gives what it has seen, in order.
     #[workflow]
-    async fn play(wf: Workflow, op: Op, is_child: bool) -> Vec<String> {
-        let seen = RefCell::new(Vec::new());
-        let ending = Self::interpret(wf, &op, &seen, is_child).await;
+    async fn play(wf: Workflow, rounds: Vec<Op>, seen: Vec<String>) -> Vec<String> {
+        let seen = RefCell::new(seen);
+        let ending = Self::interpret(wf, &rounds[0], &seen).await;
+        if ending.is_ok() && rounds.len() > 1 {
+            return wf.restart((rounds[1..].to_vec(), seen.take())).await;
+        }
         seen.borrow_mut().push(format!("{ending:?} {} {}", wf.now(), wf.uuid()));
         seen.take()
     }
@@ -71,14 +84,18 @@ impl Player {
         wf: Workflow,
         op: &Op,
         seen: &RefCell<Vec<String>>,
-        is_child: bool,
     ) -> Result<(), StepError> {
-        let inner = |op| Box::pin(Self::interpret(wf, op, seen, is_child));
+        let inner = |op| Box::pin(Self::interpret(wf, op, seen));
+        let child =
+            |number, rounds: &[Op]| wf.child::<Self>("p", number).play(rounds.to_vec(), Vec::new());
         let note = |effect| wf.to::<Self>("p").note(effect);
         let value = match op {
             Op::Call(number) => return note(format!("call {number}")).await,
+            Op::Request(number) => {
+                return wf.http("api").post(&format!("/{number}"), &()).await.map(drop);
+            }
             Op::Fail => return note("fail".to_owned()).await,
-            Op::Signal if !is_child => Some(wf.signal::<u32>("value").await?),
+            Op::Signal if wf.name() == "run" => Some(wf.signal::<u32>("value").await?),
             Op::Sleep | Op::Signal => return wf.sleep(seconds(3)).await,
             Op::Timed => wf.signal_within("value", seconds(2)).await?,
             Op::Race => match race(wf.signal("value"), wf.sleep(seconds(1))).await {
@@ -92,6 +109,19 @@ impl Player {
                 None
             }
             Op::All(ops) => return all(ops.iter().map(inner)).await.into_iter().collect(),
+            Op::Settled(ops) => {
+                all(ops.iter().map(inner)).await;
+                None
+            }
+            Op::Undo(op, number) => {
+                if let Err(error) = inner(op).await {
+                    seen.borrow_mut().push(format!("entered {number}"));
+                    wf.sleep(seconds(1)).await?;
+                    note(format!("left {number}")).await?;
+                    return Err(error);
+                }
+                None
+            }
             Op::Catch(op) => match inner(op).await {
                 Err(StepError::Refused(_)) => None,
                 other => return other,
@@ -99,12 +129,16 @@ impl Player {
             Op::Finally(op, number) => {
                 seen.borrow_mut().push(format!("entered {number}"));
                 let result = inner(op).await;
-                wf.shield(async || note(format!("left {number}")).await).await?;
+                wf.shield(async || {
+                    wf.sleep(seconds(1)).await?;
+                    note(format!("left {number}")).await
+                })
+                .await?;
                 return result;
             }
-            Op::Child(number, op) => {
-                let of_child = wf.child::<Self>("p", number).play((**op).clone(), true).await?;
-                seen.borrow_mut().extend(of_child);
+            Op::Child(number, rounds) => return child(number, rounds).await.map(drop),
+            Op::Detached(number, rounds) => {
+                drop(child(number, rounds));
                 None
             }
         };
@@ -116,10 +150,11 @@ impl Player {
 fn draw(random: &mut Random, depth: u32, count: &mut u32) -> Op {
     *count += 1;
     let (number, kind, width) =
-        (*count, random.below(if depth == 0 { 7 } else { 16 }), 1 + random.below(6));
+        (*count, random.below(if depth == 0 { 7 } else { 20 }), 1 + random.below(6));
     let mut next = || draw(random, depth - 1, count);
     match kind {
-        0 | 1 => Op::Call(number),
+        0 => Op::Call(number),
+        1 => Op::Request(number),
         2 => Op::Sleep,
         3 => Op::Signal,
         4 => Op::Timed,
@@ -129,112 +164,59 @@ fn draw(random: &mut Random, depth: u32, count: &mut u32) -> Op {
         10..=12 => Op::All((0..width).map(|_| next()).collect()),
         13 => Op::Finally(Box::new(next()), number),
         14 => Op::Catch(Box::new(Op::Each(vec![next(), Op::Fail, Op::Call(0)]))),
-        _ => Op::Child(number, Box::new(next())),
+        15 => Op::Settled((0..width).map(|_| next()).collect()),
+        16 => Op::Undo(Box::new(next()), number),
+        17 => Op::Catch(Box::new(Op::Undo(Box::new(Op::Each(vec![next(), Op::Fail])), number))),
+        18 => Op::Child(number, vec![next(), next()]),
+        _ => Op::Detached(number, vec![next(), next()]),
     }
 }
 
-/// The run, its effects, the number of accepted signals, and whether a cancellation was accepted.
-fn play(seed: u8, is_cached: bool) -> (Value, Vec<String>, u32, bool) {
-    static NONCES: AtomicU64 = AtomicU64::new(1);
-    let mut random = Random::from_seed([seed; 32]);
-    let op = Op::Each((0..3).map(|place| draw(&mut random, 3, &mut (1000 * place))).collect());
-    let mut shard = Shard::new([200_000, 500_000, 100_000_000][usize::from(seed % 3)]);
-    shard.call(&format!("begin {}", json!({ "op": op })));
-    let mut answered: Vec<(Letter, Result<Vec<u8>, Failure>)> = Vec::new();
-    let (mut signals, mut is_stopped) = (0, false);
-    let shown = |shard: &mut Shard| {
-        serde_json::from_slice::<Value>(&shard.inspect(br#"$run {"key":"p","name":"run"}"#))
-            .unwrap()
-    };
-    for _ in 0..100_000 {
-        let before = shard.sent.len();
-        match random.below(40) {
-            0..=16 if !shard.sent.is_empty() => {
-                // Messages to one key keep their order.
-                let place = random.below(shard.sent.len() as u64) as usize;
-                let letter = shard.sent.remove(if shard.sent[place].is_turn() { place } else { 0 });
-                if !letter.is_turn() {
-                    let result = shard.handle(&letter);
-                    answered.extend((!letter.token.is_empty()).then_some((letter, result)));
-                    continue;
-                }
-                let mut turn = || shard.turn(&letter, b'n', NONCES.fetch_add(1, Relaxed));
-                // Another thread has no suspended function.
-                let decision = match is_cached {
-                    true => turn(),
-                    false => std::thread::scope(|scope| scope.spawn(turn).join().unwrap()),
-                };
-                // The leader changes, and the next one takes the turn again, or both decisions arrive.
-                let fate = random.below(12);
-                shard.sent.extend((fate < 2).then(|| letter.clone()));
-                answered
-                    .extend(decision.filter(|_| fate > 0).map(|decision| (letter, Ok(decision))));
-            }
-            17..=35 if !answered.is_empty() => {
-                let (letter, result) =
-                    answered.remove(random.below(answered.len() as u64) as usize);
-                shard.call_back(&letter, result);
-                let is_work = |letter: &Letter| {
-                    letter.payload.starts_with(br#"note {"effect":"call"#)
-                        && letter.token.ends_with(b"/run")
-                };
-                let is_shielded = serde_json::to_string(&op).unwrap().contains("Finally");
-                let has_worked = shard.sent[before..].iter().any(is_work);
-                assert!(
-                    !has_worked || !is_stopped || is_shielded || has_struck(&shown(&mut shard)),
-                    "seed {seed}"
-                );
-            }
-            36 => {
-                signals +=
-                    u32::from(shard.call(&format!(r#"give {{"value":{signals}}}"#)) == "true")
-            }
-            37 if seed % 2 == 1 && random.below(8) == 0 => {
-                is_stopped |= shard.call("stop {}") == "true"
-            }
-            38 if shown(&mut shard)["status"] == "running" => shard.wake(),
-            39 if shown(&mut shard)["status"] != "running" => {
-                let effects = serde_json::from_str(&shard.call("effects {}")).unwrap();
-                return (shown(&mut shard), effects, signals, is_stopped);
-            }
-            _ => {}
-        }
-    }
-    panic!("seed {seed} does not end: {}", shown(&mut shard));
-}
-
-fn has_struck(run: &Value) -> bool {
-    run["steps"].as_array().unwrap().iter().any(|step| step["status"] == "cancelled")
+/// The numbers of the lines that begin so, sorted.
+fn numbers(lines: &[String], start: &str) -> Vec<u32> {
+    let mut numbers =
+        Vec::from_iter(lines.iter().filter_map(|it| it.strip_prefix(start)?.parse().ok()));
+    numbers.sort_unstable();
+    numbers
 }
 
 #[test]
-fn a_drawn_program_ends_alike_with_and_without_its_instance() {
-    let (mut spilled, mut stopped) = (0, 0);
+fn a_drawn_program_cleans_up_and_ends_alike_with_and_without_its_instance() {
+    let (mut spilled, mut stopped, mut restored) = (0, 0, 0);
     for seed in 0..120 {
-        let outcome = play(seed, true);
-        let [cached, replayed] = [&outcome, &play(seed, false)].map(|it| format!("{it:#?}"));
+        let random = &mut Random::from_seed([seed; 32]);
+        let mut part = |place: u32| draw(random, 3, &mut (1000 * place));
+        let rounds = [part(0), Op::Each((1..5).map(part).collect())];
+        let outcome = play(seed, &rounds, true);
+        let [cached, replayed] =
+            [&outcome, &play(seed, &rounds, false)].map(|it| format!("{it:#?}"));
         let difference = cached.lines().zip(replayed.lines()).find(|(one, other)| one != other);
         assert_eq!(difference, None, "seed {seed}");
-        let (run, effects, signals, is_stopped) = outcome;
-        let seen: Vec<String> = serde_json::from_value(run["result"].clone()).unwrap();
-        let with = |lines: &[String], start| {
-            let mut numbers = Vec::from_iter(
-                lines.iter().filter_map(|it| it.strip_prefix(start)?.parse::<u32>().ok()),
-            );
-            numbers.sort_unstable();
-            numbers
-        };
-        let (calls, values) = (with(&effects, "call "), with(&seen, "value "));
+        let Outcome { runs, effects, signals, is_stopped, is_restored } = outcome;
+        let lines =
+            |run: &Value| serde_json::from_value::<Vec<String>>(run["result"].clone()).unwrap();
+        let seen = Vec::from_iter(runs.values().flat_map(lines));
+        let (calls, values) = (numbers(&effects, "call "), numbers(&seen, "value "));
         assert!(calls.is_sorted_by(|one, next| one < next) && !calls.contains(&0), "seed {seed}");
         assert!(
             values.iter().copied().eq(0..values.len() as u32) && values.len() as u32 <= signals
         );
-        assert_eq!(with(&seen, "entered "), with(&effects, "left "), "seed {seed}");
-        assert!(is_stopped || seen.last().unwrap().starts_with("Ok"), "seed {seed}");
-        spilled += u32::from(run["steps"].as_array().unwrap().len() > 32);
-        stopped += u32::from(seen.last().unwrap().starts_with("Err(Cancelled)"));
+        assert_eq!(numbers(&seen, "entered "), numbers(&effects, "left "), "seed {seed}");
+        for run in runs.values() {
+            let is_rejected = lines(run).last().unwrap().starts_with("Err(Cancelled)");
+            let end = json!([run["status"], run["error"]["name"]]);
+            let is_cancelled = is_stopped && end == json!(["cancelled", "cancelled"]);
+            assert!(
+                is_cancelled || (!is_rejected && run["status"] == "done"),
+                "seed {seed}: {run}"
+            );
+        }
+        assert!(is_stopped || lines(&runs["run"]).last().unwrap().starts_with("Ok"), "seed {seed}");
+        spilled += u32::from(runs.values().any(|run| run["steps"].as_array().unwrap().len() > 32));
+        stopped += u32::from(runs["run"]["status"] == "cancelled");
+        restored += u32::from(is_restored);
     }
-    assert!(spilled >= 10 && stopped >= 10, "{spilled} {stopped}");
+    assert!(spilled >= 10 && stopped >= 10 && restored >= 10, "{spilled} {stopped} {restored}");
 }
 
 #[test]
@@ -250,7 +232,7 @@ fn a_signal_or_a_cancellation_overtakes_a_decision_that_is_under_way() {
             meanwhile.inspect(|input| assert_eq!(shard.call(input), "true"));
             shard.call_back(&letter, Ok(decision));
         };
-        shard.call(&format!("begin {}", json!({ "op": op })));
+        shard.call(&format!("begin {}", json!({ "rounds": [op] })));
         turn(&mut shard, 1, None);
         while shard.sent.is_empty() {
             shard.wake();
@@ -268,7 +250,7 @@ fn a_signal_or_a_cancellation_overtakes_a_decision_that_is_under_way() {
 #[test]
 fn a_run_asks_again_only_once_its_letter_has_waited_for_ten_minutes() {
     let mut shard = Shard::new(100_000_000);
-    shard.call(&format!("begin {}", json!({ "op": Op::Sleep })));
+    shard.call(&format!("begin {}", json!({ "rounds": [Op::Sleep] })));
     while shard.sent.len() == 1 {
         shard.wake();
     }

@@ -4,7 +4,7 @@ use raft_kv_sdk::object::workflow::{Winner, Workflow, race};
 use raft_kv_sdk::{prelude::*, testing::TestObjects};
 use serde_json::{Value, json};
 
-#[object]
+#[object(workflows = 2)]
 pub struct Poll {}
 
 #[methods]
@@ -57,10 +57,9 @@ fn pausing(votes: usize) -> Result<TestObjects<Poll>> {
 #[test]
 fn early_signals_are_kept_in_order_past_a_lost_race_and_restarts() -> Result {
     let mut polls = pausing(250)?;
-    (0..100).try_for_each(|vote| polls.at("p").vote(vote.into()))?;
-    assert_eq!(polls.at("p").vote(0.into()).unwrap_err().name(), "too_many_signals");
+    (0..150).try_for_each(|vote| polls.at("p").vote(vote.into()))?;
     polls.run_for(hours(1))?;
-    (100..250).try_for_each(|vote| polls.at("p").vote(vote.into()))?;
+    (150..250).try_for_each(|vote| polls.at("p").vote(vote.into()))?;
     assert_eq!(polls.of::<Poll>().run("p", "poll")?["result"], json!(Vec::from_iter(0..250)));
     Ok(())
 }
@@ -78,19 +77,19 @@ fn a_signal_of_another_type_is_a_refusal() -> Result {
 #[test]
 fn mistakes_in_a_workflow_are_named() -> Result {
     let mut polls = TestObjects::<Poll>::new();
+    assert!(polls.at("p").misuse(String::new()).unwrap_err().message().contains("1 to 256"));
     for (how, expected) in
-        [("spin", "keeps restarting"), ("arguments", "takes ()"), ("", "1 to 256")]
+        [("spin", "keeps restarting"), ("arguments", "takes ()"), ("stall", "no step of `wf`")]
     {
-        let error = polls.at("p").misuse(how.into()).unwrap_err();
-        assert!(error.message().contains(expected), "{error}");
+        polls.at("p").misuse(how.into())?;
+        let error = &polls.of::<Poll>().run("p", how)?["error"];
+        assert!(error["name"] == "held" && error.to_string().contains(expected), "{error}");
     }
-    polls.at("p").misuse("stall".into())?;
-    assert_eq!(polls.of::<Poll>().run("p", "stall")?["error"]["name"], "stalled");
     Ok(())
 }
 
 #[test]
-fn a_run_that_outgrows_a_command_goes_on_until_its_journal_is_full() -> Result {
+fn a_long_run_goes_on_until_its_journal_is_full() -> Result {
     let mut polls = TestObjects::<Poll>::new();
     polls.at("p").misuse("loop".into())?;
     polls.run_for(seconds(300))?;

@@ -10,7 +10,7 @@ macro_rules! version {
         mod $module {
             use super::*;
 
-            #[object]
+            #[object(workflows = 2)]
             pub struct Diary {
                 notes: Vec<u8>,
             }

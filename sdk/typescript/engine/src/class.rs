@@ -8,7 +8,8 @@ use raft_kv_sdk::{Failure, codes};
 
 use crate::codec::{Codec, Loss, Marks};
 use crate::js::{self, Atom, Js, Result, Thrown};
-use crate::{draws, jobs, script, tables};
+use crate::unknown::{self, Owner};
+use crate::{draws, jobs, program, script, tables};
 
 thread_local! {
     static CLASSES: RefCell<Vec<&'static Class>> = const { RefCell::new(Vec::new()) };
@@ -74,7 +75,7 @@ enum Watch {
     Snapshot(Js),
 }
 
-/// The result, and a command's fields as `new_field` takes them.
+/// The result, and the JSON of a command's fields. It is empty for one that is not to be stored.
 type Answer = (String, Vec<String>);
 
 /// Adds the next type of the declaration.
@@ -95,7 +96,7 @@ pub fn serve([served]: &[Js; 1]) -> Result {
     let binding = |one: Js| {
         Ok(Binding {
             property: property(&one)?,
-            edits: [one.member("place")?, one.member("mayStore")?],
+            edits: [one.member("place")?, one.member("checkEdit")?],
             binding: one,
         })
     };
@@ -142,7 +143,7 @@ impl Class {
     pub fn check_fields(&self, stored: &[Option<String>]) -> std::result::Result<(), Failure> {
         self.answer(&Js::string("query"), &Js::array(&[]), || {
             let object = self.constructor.construct()?;
-            self.load(&object, stored, false)?;
+            self.load(&object, stored, true)?;
             self.bind(&object).map(drop)
         })
     }
@@ -208,8 +209,16 @@ impl Class {
         } else if self.running.get(&self.names.is_deleted)?.is_truthy() {
             self.library("refuseLateWrite", &[])?;
         } else {
-            for ((field, loaded), stored) in self.fields.iter().zip(&fields).zip(stored) {
-                new.push(field.save(object.get(&field.property)?, loaded, stored.is_some())?);
+            for (field, loaded) in self.fields.iter().zip(&fields) {
+                let (value, place) = (object.get(&field.property)?, new.len());
+                let json = field.save(&value, loaded)?;
+                let rewrite = |json: &str| {
+                    script::hook("rewriteField", (program::running().place, place, json))
+                };
+                new.push(
+                    unknown::keep(&value, &json, (Owner::Field(place), &[]), &rewrite)
+                        .unwrap_or(json),
+                );
             }
         }
         // The reset to the image frees them without fuel.
@@ -229,6 +238,9 @@ impl Class {
                     codec.plan.read(json.as_bytes(), Loss::Refused, is_query.then_some(&mut marks));
                 is_planned = read.is_some();
                 value = read.map_or_else(|| codec.read.call(&[Js::string(json)]), Ok)?;
+                if !is_planned && !is_query {
+                    unknown::note(&value, json.as_bytes(), (Owner::Field(fields.len()), &[]))?;
+                }
                 object.set(property, value.clone())?;
             }
             fields.push(Loaded { value, starts_undefined, is_planned, watch: Watch::Marks(marks) });
@@ -334,14 +346,13 @@ impl Method {
 }
 
 impl Field {
-    /// The library knows whether a field that it has read has unknown members, and what becomes of `undefined`.
-    fn save(&self, value: Js, loaded: &Loaded, was_stored: bool) -> Result<String> {
-        if (loaded.is_planned || !was_stored)
-            && !value.is_undefined()
-            && let Some(json) = self.codec.plan.write(&value, None)
+    /// The library knows what becomes of `undefined`.
+    fn save(&self, value: &Js, loaded: &Loaded) -> Result<String> {
+        if !value.is_undefined()
+            && let Some(json) = self.codec.plan.write(value, None)
         {
             return Ok(json);
         }
-        Ok(self.codec.write.call(&[value, Js::boolean(loaded.starts_undefined)])?.text())
+        Ok(self.codec.write.call(&[value.clone(), Js::boolean(loaded.starts_undefined)])?.text())
     }
 }

@@ -31,8 +31,9 @@ pub fn natives<'js>(ctx: &Ctx<'js>) -> Result<Object<'js>> {
         "zoneId" => zones::id,
         "localTime" => zones::local_time,
         "randomBytes" => |ctx: Ctx<'js>, count: usize| {
-            let bytes = (0..count).map(|_| (crate::host::random() * 256.0) as u8);
-            rquickjs::TypedArray::new_copy(ctx, Vec::from_iter(bytes))
+            let bytes = Vec::from_iter((0..count).map(|_| (crate::host::random() * 256.0) as u8));
+            raft_kv_sdk::object::__private::note_drawn(&bytes);
+            rquickjs::TypedArray::new_copy(ctx, bytes)
         },
     }
     Ok(natives)

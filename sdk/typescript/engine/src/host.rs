@@ -141,6 +141,7 @@ pub fn functions<'js>(ctx: &Ctx<'js>) -> Result<Object<'js>> {
         "declare" => |json: String| program::declare(&json),
         "log" => log,
         "warn" => |problem: String| sdk::warn(&problem),
+        "isOwnWork" => sdk::is_own_work,
         "exists" => sdk::exists,
         "takeDraws" => draws::take,
         "shiftTime" => |ms: f64| draws::SHIFT_MS.set(ms),

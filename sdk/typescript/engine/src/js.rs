@@ -2,7 +2,7 @@
 //! and convert arguments, which costs more fuel than most of these operations.
 
 use std::cell::Cell;
-use std::ffi::{c_int, c_void};
+use std::ffi::{CStr, c_int, c_void};
 use std::{mem, ptr, slice};
 
 use rquickjs::{Ctx, Value, qjs};
@@ -154,6 +154,11 @@ impl Js {
     #[inline(always)]
     pub fn object() -> Self {
         Self::made(api!(JS_NewObject()))
+    }
+
+    /// `Symbol.for`.
+    pub fn symbol(name: &CStr) -> Self {
+        Self::made(api!(JS_NewSymbol(name.as_ptr(), true)))
     }
 
     pub fn array(items: &[Self]) -> Self {

@@ -27,6 +27,7 @@ mod program;
 mod script;
 mod steps;
 mod tables;
+mod unknown;
 mod visitors;
 mod workflows;
 

@@ -5,7 +5,7 @@ use std::cell::Cell;
 
 use raft_kv_sdk::object::__private::schemars::{JsonSchema, Schema, SchemaGenerator};
 use raft_kv_sdk::object::__private::{
-    self as sdk, AddedType, Description, Dynamic, Field, Inspection, Members, Method, Type, Writer,
+    self as sdk, AddedType, Description, Dynamic, Field, Inspection, Members, Method, Writer,
 };
 use raft_kv_sdk::object::{Cx, Methods, Object, ObjectEvent, Table};
 use raft_kv_sdk::storage::{Key, KeyBytes};
@@ -106,25 +106,6 @@ pub fn table(place: usize) -> Table<TableKey, Json> {
     sdk::table(&program::get().tables[place].name)
 }
 
-pub fn set_row(place: usize, key: &TableKey, value: &str) {
-    let rewrite = |json: &str| script::hook("rewriteRow", (place, json));
-    let of = Type { rewrite: &rewrite, may_hide_members: false };
-    sdk::insert(&program::get().tables[place].name, key, value, of);
-}
-
-/// A field's new JSON with the unknown members of the stored one. The library marks the fields that had
-/// any with a leading `+`, and gives an empty text for one that is not to be stored.
-fn new_field(place: usize, stored: Option<&String>, new: String) -> Option<String> {
-    let Some((new, stored)) = new.strip_prefix('+').zip(stored) else {
-        return (!new.is_empty()).then_some(new);
-    };
-    let rewrite =
-        |json: &str| script::hook("rewriteField", (program::running().place, place, json));
-    let of = Type { rewrite: &rewrite, may_hide_members: false };
-    let merged = of.keep_unknown(stored.as_bytes(), new.as_bytes());
-    Some(merged.unwrap_or_else(|| new.to_owned()))
-}
-
 /// The JSON of the plain fields, in the order of the declaration. One that is not stored is `None`.
 pub struct Scripted(Vec<Option<String>>);
 
@@ -135,8 +116,8 @@ pub fn call(object: &mut Scripted, _: &Cx, given: &mut Members<'_>) -> Result<Re
     let place = place.expect("the SDK calls a declared method");
     let arguments = methods[place].arguments.iter().map(|name| sdk::take_member(given, name));
     let (result, values) = Class::at(*of).call(place, &object.0, arguments)?;
-    for (place, (field, new)) in object.0.iter_mut().zip(values).enumerate() {
-        *field = new_field(place, field.as_ref(), new);
+    for (field, new) in object.0.iter_mut().zip(values) {
+        *field = (!new.is_empty()).then_some(new);
     }
     Ok(result.into())
 }
@@ -175,6 +156,10 @@ impl Object for Scripted {
         &program::object_type(of).indexes
     }
 
+    fn __layout() -> u32 {
+        program::get().layout.__number()
+    }
+
     fn __pending() -> Option<sdk::Declare> {
         crate::steps::pending()
     }
@@ -200,8 +185,8 @@ impl Methods for Scripted {
         &program::object_type(of).methods
     }
 
-    fn __rules() -> sdk::workflow::Rules {
-        program::get().rules
+    fn __source() -> sdk::workflow::SourceHash {
+        program::get().source
     }
 
     fn __replay(workflow: &str, arguments: &str) -> Result<Option<sdk::workflow::End>, Failure> {

@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 use raft_kv_sdk::Layout;
-use raft_kv_sdk::object::__private::{self as sdk, AddedType, Kind, Method, workflow::Rules};
+use raft_kv_sdk::object::__private::{self as sdk, AddedType, Kind, Method, workflow::SourceHash};
 use serde::Deserialize;
 
 use crate::{key::Part, object, object::Scripted, steps};
@@ -20,7 +20,7 @@ pub struct Program {
     pub steps: Vec<Step>,
     pub pending: Vec<Conversion>,
     pub interface: String,
-    pub rules: Rules,
+    pub source: SourceHash,
 }
 
 pub struct ObjectType {
@@ -61,7 +61,6 @@ pub struct Conversion {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Declaration {
-    is_second: bool,
     #[serde(default)]
     code: u32,
     types: Vec<DeclaredType>,
@@ -89,7 +88,7 @@ struct DeclaredMethod {
 }
 
 pub fn declare(json: &str) {
-    let Declaration { types, tables, layout, steps, pending, interface, is_second, code } =
+    let Declaration { types, tables, layout, steps, pending, interface, code } =
         serde_json::from_str(json).expect("the library writes a declaration");
     let method = |DeclaredMethod { name, kind, web, arguments }| Method {
         name: name.leak(),
@@ -122,7 +121,7 @@ pub fn declare(json: &str) {
         steps,
         pending,
         interface,
-        rules: Rules::NONE.with(is_second, &code.to_le_bytes()),
+        source: SourceHash::NONE.with(&code.to_le_bytes()),
     });
 }
 

@@ -48,11 +48,10 @@ fn convert_any(
 ) -> Result<Option<Vec<u8>>, Failure> {
     let converted = steps_at(place).find_map(|(_, step)| {
         let label = format!("`{}` of step {}", if is_up { "up" } else { "down" }, step.layout);
-        convert(row, &step.of, (run, &label), None)
-            .transpose()
-            .or_else(|| convert_pending(row, (step.layout, &step.of), is_up, pending()).transpose())
+        convert(row, &step.of, (run, &label), None).transpose()
     });
-    converted.transpose()
+    let layout = program::get().steps[0].layout + place as u32;
+    converted.map_or_else(|| convert_pending(row, layout, is_up, pending()), |row| row.map(Some))
 }
 
 fn run(place: usize, is_up: bool, row: &mut StoredRow) -> Result<(), Error> {

@@ -17,7 +17,8 @@ use self::held::{Held, Row, Scan};
 use crate::codec::{Codec, Loss, Marks};
 use crate::js::{Js, Result, Thrown};
 use crate::object::{self, TableKey};
-use crate::{key, program};
+use crate::unknown::{self, MAY_HAVE_DROPPED, Owner};
+use crate::{key, program, script};
 
 thread_local! {
     static TABLES: RefCell<Vec<&'static Table>> = const { RefCell::new(Vec::new()) };
@@ -28,8 +29,6 @@ pub struct Table {
     declared: &'static program::Table,
     key: Codec,
     value: Codec,
-    /// Whether each read of a row gives the same object.
-    is_strict: bool,
     held: RefCell<Held>,
     /// Counts writes, so that a cursor can tell that its page is out of date.
     writes: Cell<u64>,
@@ -64,9 +63,10 @@ impl Table {
         self.key.decode(key.to_string().as_bytes(), Loss::Refused).map(Some)
     }
 
+    /// Each read of a row gives the same object.
     #[inline(always)]
     fn shared(&self, key: &[u8], scan: Scan) -> Option<Js> {
-        if self.is_strict { self.held.borrow_mut().value(key, scan) } else { None }
+        self.held.borrow_mut().value(key, scan)
     }
 
     /// Decodes a row that is not `shared`. `None` if the call has failed.
@@ -80,9 +80,14 @@ impl Table {
                 return Ok(None);
             }
             None => {
-                self.value.read.call(&[Js::string(json)]).map(|value| (Marks::of(&value), value))?
+                let value = self.value.read.call(&[Js::string(json)])?;
+                MAY_HAVE_DROPPED.set(true);
+                (Marks::of(&value), value)
             }
         };
+        if MAY_HAVE_DROPPED.take() {
+            unknown::note(&value, json, (Owner::Table(self.place), key))?;
+        }
         if value.is_object() {
             self.held.borrow_mut().add(Row::new(key, json, value.clone(), marks), scan);
         }
@@ -106,7 +111,9 @@ impl Table {
             Some(json) => (json, marks),
             None => (self.value.encode_slowly(value)?, Marks::of(value)),
         };
-        object::set_row(self.place, key, &json);
+        let rewrite = |json: &str| script::hook("rewriteRow", (self.place, json));
+        let merged = unknown::keep(value, &json, (Owner::Table(self.place), key.bytes()), &rewrite);
+        sdk::insert(&self.declared.name, key, merged.as_ref().unwrap_or(&json));
         let row =
             value.is_object().then(|| Row::new(key.bytes(), json.as_bytes(), value.clone(), marks));
         self.change().replace(key.bytes(), row);
@@ -127,14 +134,13 @@ impl Table {
 }
 
 /// Adds the next table of the declaration.
-pub fn add([key, value, is_strict]: &[Js; 3]) -> Result {
+pub fn add([key, value]: &[Js; 2]) -> Result {
     let place = TABLES.with_borrow(Vec::len);
     let table = Table {
         place,
         declared: &program::get().tables[place],
         key: Codec::new(key.clone())?,
         value: Codec::new(value.clone())?,
-        is_strict: is_strict.is_truthy(),
         held: RefCell::default(),
         writes: Cell::new(0),
     };
@@ -188,16 +194,13 @@ pub fn count([table]: &[Js; 1]) -> Result {
     Ok(Js::number(count))
 }
 
-/// Stores the rows that the call has edited, if `may_store` agrees at the first.
-pub fn store_edits([table, may_store]: &[Js; 2]) -> Result {
-    let (table, mut next, mut has_agreed) = (Table::at(table), 0, false);
+/// Stores the rows that the call has edited. Before each, `check` throws if the call may not write.
+pub fn store_edits([table, check]: &[Js; 2]) -> Result {
+    let (table, mut next) = (Table::at(table), 0);
     loop {
         let Some(row) = table.held.borrow().next_touched(&mut next) else { break };
         if table.is_edited(&row.value, row.json())? {
-            if !has_agreed && !may_store.call(&[])?.is_truthy() {
-                break;
-            }
-            has_agreed = true;
+            check.call(&[])?;
             table.write(&TableKey::stored(row.key()), &row.value)?;
         }
     }

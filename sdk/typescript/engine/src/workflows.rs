@@ -90,6 +90,7 @@ pub fn functions(ctx: Ctx<'_>) -> Result<Object<'_>> {
             answered(workflow::signal(&name, &signal, &json))
         },
         "cancel" => |name: String| answered(workflow::cancel(&name)),
+        "forget" => |name: String| answered(workflow::forget(&name)),
         "state" => |name: String| answered(workflow::state(&name)),
         "call" => |keyspace: Option<String>, key: Data, payload: Data| {
             let to = keyspace.as_deref().map_or(Destination::Own, Destination::Keyspace);
@@ -108,11 +109,15 @@ pub fn functions(ctx: Ctx<'_>) -> Result<Object<'_>> {
         "listen" => |step: i32, who: usize| {
             workflow::listen(step as usize, [Listener::Absent, Listener::Awaiting, Listener::Handler][who]);
         },
-        "shield" => |kind: usize, is_entered: bool| {
-            workflow::shield([Shield::Catch, Shield::Finally, Shield::Explicit][kind], is_entered);
+        "shield" => |step: i32, shield: usize| {
+            workflow::shield(step as usize, [Shield::None, Shield::Calls, Shield::All][shield]);
         },
-        "cancelAgain" => |step: i32| workflow::cancel_again(step as usize),
-        "isReplaying" => workflow::is_replaying,
+        "shieldWait" => |step: i32| workflow::shield_wait(step as usize),
+        "catchShield" => || workflow::catch_shield() as u8,
+        "cancelStep" => |step: i32| workflow::cancel_step(step as usize),
+        "lingers" => workflow::lingers,
+        "restart" => workflow::restart,
+        "isReplaying" => workflow::is_bound,
         "hold" => |cause: String| workflow::fault(workflow::bug(cause)),
         "blame" => |place: String| workflow::blame(&place),
         "unhandled" => jobs::unhandled,

@@ -7,6 +7,9 @@ const BOXES = [Boolean, Number, String, BigInt];
 const UNCLONEABLE =
   /^(Symbol|Promise|Weak(Map|Set|Ref)|FinalizationRegistry|URL(SearchParams)?|Generator|.* Iterator)$/;
 
+/** An object that was read from storage has the members of other versions under this. */
+const UNKNOWN = Symbol.for("raftkv.unknown");
+
 type Copies = Map<object, object>;
 type View = new (buffer: unknown, offset: number, length: number) => object;
 
@@ -40,7 +43,7 @@ function clone(value: unknown, copies: Copies): unknown {
   if (typeof value !== "object" || value === null) return value;
   if (copies.has(value)) return copies.get(value);
   const keep = <T extends object>(copy: T): T => (copies.set(value, copy), copy);
-  const member = (copy: object, name: string, enumerable: boolean): void => {
+  const member = (copy: object, name: string | symbol, enumerable: boolean): void => {
     const cloned = clone(Reflect.get(value, name), copies);
     Object.defineProperty(copy, name, { value: cloned, enumerable, writable: true, configurable: true });
   };
@@ -59,6 +62,7 @@ function clone(value: unknown, copies: Copies): unknown {
   } else {
     const copy = keep(Array.isArray(value) ? new Array<unknown>(value.length) : {});
     for (const name of Object.keys(value)) member(copy, name, true);
+    if (UNKNOWN in value) member(copy, UNKNOWN, true);
   }
   return copies.get(value);
 }

@@ -2,20 +2,18 @@
 
 import { NO_LOCALES } from "../remedies.js";
 import { warn } from "./console.js";
-import { isStrict, natives, wellFormed } from "./natives.js";
+import { natives, wellFormed } from "./natives.js";
 
 const UNKNOWN_LETTER =
   "localeCompare: a plugin orders only Latin, Greek and Cyrillic by the alphabet, and other characters by their " +
   "code points: compare with `<`, or let a client sort";
-const byCodePoints = Reflect.get(String.prototype, "localeCompare");
 let hasWarned = false;
 
 // The first comparison builds the engine's table, which thus becomes part of the image.
-if (isStrict) natives.collate("a", "b");
+natives.collate("a", "b");
 
 String.prototype.localeCompare = function (this: string, other: string, locales?: unknown, options?: unknown): number {
   if (locales !== undefined || options !== undefined) throw new TypeError(`localeCompare: ${NO_LOCALES}`);
-  if (!isStrict) return byCodePoints.call(this, other);
   const order =
     natives.collatePlain(String(this), String(other)) ??
     natives.collate(wellFormed(this).normalize("NFD"), wellFormed(other).normalize("NFD"));

@@ -1,6 +1,6 @@
 /** `TextEncoder` and `TextDecoder` of the WHATWG Encoding Standard. */
 
-import { expose, isStrict, natives, wellFormed } from "./natives.js";
+import { expose, natives, wellFormed } from "./natives.js";
 
 /** The labels of each encoding, its name first. */
 const LABELS = [
@@ -56,7 +56,7 @@ class Decoder {
 
   constructor(label = "utf-8", options?: { fatal?: boolean; ignoreBOM?: boolean }) {
     this.encoding = label === "utf-8" ? label : encodingOf(String(label));
-    this.fatal = Boolean(options?.fatal ?? !isStrict);
+    this.fatal = Boolean(options?.fatal);
     this.ignoreBOM = Boolean(options?.ignoreBOM);
   }
 

@@ -1,7 +1,6 @@
 /** The `toLocale…` methods for the default locale, `en-US`. They refuse a locale or options, which the engine ignores. */
 
 import { NO_LOCALES } from "../remedies.js";
-import { isStrict } from "./natives.js";
 
 /** With that name in a bundle, the builder adds `dates.ts`. */
 const NO_ZONE = 'a locale and options require the option `timeZone`, as in `("en-US", { timeZone: "UTC" })`';
@@ -54,7 +53,7 @@ function define<T>({ prototype }: { prototype: object }, name: string, format?: 
   const remedy = prototype === Date.prototype ? NO_ZONE : NO_LOCALES;
   function value(this: T, locales?: unknown, options?: unknown): string {
     if (locales !== undefined || options !== undefined) throw new TypeError(`${name}: ${remedy}`);
-    return format && isStrict ? format(this) : plain.call(this);
+    return format ? format(this) : plain.call(this);
   }
   Object.defineProperty(prototype, name, { value, writable: true, configurable: true });
 }

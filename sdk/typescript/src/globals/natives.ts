@@ -26,13 +26,6 @@ export const { natives } = host as unknown as { natives: Natives };
 
 export const { DOMException } = globalThis as unknown as { DOMException: new (message: string, name: string) => Error };
 
-declare const RAFTKV_STRICT: boolean;
-/**
- * Set by the bundler, so it holds while the plugin loads. A project that is not strict may have stored the engine's
- * own formats and order, or rely on `TextDecoder` to validate.
- */
-export const isStrict = RAFTKV_STRICT;
-
 /** Any argument as a string without lone surrogates. */
 export const wellFormed = (value: unknown): string => String(value).toWellFormed();
 

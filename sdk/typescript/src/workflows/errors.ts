@@ -27,7 +27,14 @@ export class StepUnknown extends Untraced {
   declare readonly response?: HttpResponse | undefined;
 }
 
-/** The run was cancelled, and this step had no effect. Later steps work, so that the run can undo earlier ones. */
+/** The run was cancelled, and this step had no effect. From now on only clean-up begins steps. */
 export class Cancelled extends Untraced {
   override readonly name = "Cancelled";
+}
+
+/** Unwinds the code around `wf.restart`. No `catch` of the author sees it, and like a cancellation it is no failure. */
+export class Restart extends Cancelled {
+  constructor() {
+    super("the run restarts");
+  }
 }

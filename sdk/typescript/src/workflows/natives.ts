@@ -13,13 +13,14 @@ export type Answered = [json: string, failure: Failure];
 /** Who waits for a sleep or a signal: nobody, code that awaits it, or a handler, which takes no cancellation. */
 export type Listener = 0 | 1 | 2;
 
-/** A `catch`, a `finally`, or `wf.shield`. */
+/** The steps that a cancellation leaves alone: none, calls, or also sleeps and signals. */
 export type Shield = 0 | 1 | 2;
 
 interface Runs {
   start(name: string, workflow: string, values: string): Answered;
   signal(name: string, signal: string, value: string): Answered;
   cancel(name: string): Answered;
+  forget(name: string): Answered;
   state(name: string): Answered;
 
   /** These six give the step's number, which is -1 after a fault. */
@@ -33,12 +34,16 @@ interface Runs {
   release(step: number): void;
   listen(step: number, listener: Listener): void;
   patched(name: string): boolean;
-  ignoreCancel(): void;
-  shield(kind: Shield, isEntered: boolean): void;
-  /** Owes the cancellation again, if it was spent on this step. */
-  cancelAgain(step: number): void;
+  /** These seven are in the SDK's `cancellation.rs`. */
+  ignoreCancel(): boolean;
+  shield(step: number, shield: Shield): void;
+  shieldWait(step: number): void;
+  catchShield(): Shield;
+  cancelStep(step: number): void;
+  lingers(): boolean;
+  restart(): boolean;
   name(): string;
-  /** Whether earlier turns have run the present code. */
+  /** Whether earlier turns have run the present code, and may have stored what follows from it. */
   isReplaying(): boolean;
   /** Discards the turn, and holds the run. */
   hold(cause: string): void;

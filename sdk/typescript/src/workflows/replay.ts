@@ -1,8 +1,7 @@
 /** Runs a workflow from its start, and settles its steps as the journal says. */
 
 import { type Check, checked, encode, plannedValue } from "../checks.js";
-import { errorName } from "../description.js";
-import { Refusal, failureOf } from "../errors.js";
+import { failureOf } from "../errors.js";
 import { explain, places } from "../explain.js";
 import { natives } from "../globals/natives.js";
 import { host, running } from "../host.js";
@@ -10,12 +9,11 @@ import { parse } from "../json.js";
 import type { Signature } from "../messages/draft.js";
 import { httpResponse } from "../messages/http.js";
 import { kvAnswer } from "../messages/kv.js";
-import { project } from "../strict.js";
 import { keepShapes } from "../warm.js";
-import { Cancelled, StepRefused, StepUnknown } from "./errors.js";
+import { causeOf, holdIfBug, isBug } from "./bugs.js";
+import { Cancelled, Restart, StepRefused, StepUnknown } from "./errors.js";
 import { type Settlement, runs } from "./natives.js";
-import { holdIfBug, isBug } from "./shields.js";
-import { endStrike, isStriking, passOn, strike } from "./strikes.js";
+import { type Frame, Later, admit, beginAlone, branches, changeCallers } from "./shields.js";
 import { Wait } from "./waits.js";
 
 export interface Definition extends Signature {
@@ -41,11 +39,16 @@ interface Pending {
   what: string;
   reading: Reading;
   isWait?: true;
+  /** That of the code which began a wait. */
+  frame?: Frame;
   /** Takes the place of `resolve` if a signal's time is up. */
   expire?: () => void;
   resolve: (value: unknown) => void;
   reject: (error: Error) => void;
 }
+
+/** The promise of a step has its number. */
+type StepPromise = Promise<unknown> & { step?: number | undefined };
 
 /** Those of the newest step. A replay makes all earlier steps again, and a closure for each costs fuel. */
 const resolvers: Pick<Pending, "resolve" | "reject"> = { resolve() {}, reject() {} };
@@ -55,11 +58,12 @@ function keepResolvers(resolve: Pending["resolve"], reject: Pending["reject"]): 
   resolvers.reject = reject;
 }
 
-const TO_FAIL = "; to fail the run instead, throw a refusal such as `Conflict`";
-
 export class Replay {
-  /** The arguments of a restart, which takes place when the workflow returns. */
-  restart: string | undefined;
+  /** Gives the arguments of a restart. */
+  private next: (() => string) | undefined;
+  private hasHandlers = false;
+  /** How the function has ended. A cancelled run goes on until its other branches have cleaned up. */
+  private result: End | undefined;
   private end: End | undefined;
   private readonly pending = new Map<number, Pending>();
   /** For each wait for a condition: whether that has been released. */
@@ -74,6 +78,8 @@ export class Replay {
     const values = this.arguments(wf, json);
     if (this.end) return this.end;
     running.isWorkflow = true;
+    Later.receiver = wf;
+    beginAlone(0, false);
     void this.begin(values);
     return this.resume();
   }
@@ -81,16 +87,16 @@ export class Replay {
   resume(): string[] {
     running.isWorkflow = true;
     for (;;) {
-      do if (!runs.drain()) this.end ??= this.failure(new Error("a microtask threw an exception"));
-      while (!this.end && this.conditions.size > 0 && this.releaseOne());
-      const unhandled = project.isSecond || isStriking() ? runs.unhandled() : undefined;
-      endStrike(unhandled);
-      unhandled?.forEach(holdIfBug);
+      do {
+        if (!runs.drain()) this.end ??= this.failure(new Error("a microtask threw an exception"));
+        if (this.result ?? branches.isRestarting) this.conclude();
+      } while (!this.end && this.conditions.size > 0 && this.releaseOne());
+      runs.unhandled()?.forEach((thrown) => holdIfBug(thrown));
       const next = this.end ? undefined : runs.next();
       if (!next) break;
       const step = this.pending.get(next[0]);
       this.pending.delete(next[0]);
-      if (next[1] === undefined) step?.reject(strike(next[0]));
+      if (next[1] === undefined) step?.reject(new Cancelled("the run was cancelled"));
       else if (step) this.settle(step, next[1]);
     }
     try {
@@ -105,7 +111,8 @@ export class Replay {
 
   /** The promise of a call, a request or a child. */
   step(step: number, what: string, reading: Reading): Promise<unknown> {
-    const promise = new Promise(keepResolvers);
+    const promise: StepPromise = new Promise(keepResolvers);
+    promise.step = step;
     this.expect(step, { what, reading, resolve: resolvers.resolve, reject: resolvers.reject });
     return promise;
   }
@@ -147,16 +154,41 @@ export class Replay {
     });
   }
 
+  /** Stops the step of this promise. */
+  cancel(promise: unknown): void {
+    const step = promise instanceof Promise ? (promise as StepPromise).step : undefined;
+    if (step === undefined)
+      throw new TypeError("`cancel` takes the promise of one step, as `wf` gave it, and not that of an `async` function");
+    runs.cancelStep(step);
+    // Its rejection is expected, and need not be awaited.
+    void Promise.prototype.then.call(promise, undefined, () => undefined);
+  }
+
+  /** Ends the run's code. Handlers may yet change the state, and without any it is taken at once. */
+  restart(state: () => string): Promise<void> {
+    if (!branches.isRestarting) {
+      const taken = this.hasHandlers ? undefined : state();
+      this.next = taken === undefined ? state : () => taken;
+      // Under an older SDK the code has gone on from here, and the run restarts when it returns.
+      if (!runs.restart()) return Promise.resolve();
+    }
+    branches.isRestarting = true;
+    changeCallers({ isKept: false });
+    for (const [step, { frame }] of this.pending) if (frame && !frame.isKept) runs.listen(step, 0);
+    return Promise.reject(new Restart());
+  }
+
   /** Gives each value of a signal to a handler. */
   handle(signal: string, reading: Reading, handler: (value: unknown) => unknown): void {
     const [step, what] = [runs.wait(signal, undefined), `the signal "${signal}"`];
+    const { shield } = branches.current;
+    this.hasHandlers = true;
     const take = async (value: unknown): Promise<void> => {
       try {
         await handler(value);
       } catch (thrown) {
         // Nothing awaits a handler, so an error has no way to the workflow's `catch` and `finally`.
-        if (thrown instanceof Cancelled) passOn(thrown);
-        else runs.hold(`the handler of ${what} threw: ${explain(thrown)}`);
+        if (!(thrown instanceof Cancelled)) runs.hold(`the handler of ${what} threw: ${explain(thrown)}`);
       }
     };
     const begin = (value: unknown): void => {
@@ -167,6 +199,7 @@ export class Replay {
     const then = (use: (value: never) => void) => (value: unknown) => {
       if (isTaken) return;
       isTaken = true;
+      beginAlone(shield, true);
       this.handle(signal, reading, handler);
       use(value as never);
     };
@@ -176,13 +209,17 @@ export class Replay {
   }
 
   private waiting(step: number, make: (resolve: Pending["resolve"], reject: Pending["reject"]) => Pending): Wait {
-    const wait = new Wait((resolve, reject) => this.expect(step, make(resolve, reject)));
+    const frame = branches.current;
+    const wait = new Wait((resolve, reject) => this.expect(step, { ...make(resolve, reject), frame }));
     wait.step = step;
     return wait;
   }
 
   private expect(step: number, pending: Pending): void {
-    if (step >= 0) return void this.pending.set(step, pending);
+    if (step >= 0) {
+      const { reject } = pending;
+      return void this.pending.set(step, admit(step) ? pending : { ...pending, reject: () => reject(new Restart()) });
+    }
     const [place] = places(new Error().stack ?? "");
     if (place !== undefined) runs.blame(place);
   }
@@ -215,11 +252,24 @@ export class Replay {
     try {
       const result = await this.definition.run.apply(this.definition.type, values);
       while (this.handlers.size > 0) await Promise.all(this.handlers);
-      this.end ??= this.restart
-        ? ["restart", this.restart]
+      if (branches.isRestarting) return;
+      this.result = this.next
+        ? ["restart", this.next()]
         : ["done", encode(this.definition.result, result, "the result")];
     } catch (thrown) {
-      this.end ??= this.failure(thrown);
+      const end = this.failure(thrown);
+      if (end[0] === "bug") this.end ??= end;
+      else if (!branches.isRestarting || end[1] !== "cancelled") this.result = end;
+    }
+  }
+
+  /** Ends the run, unless that has to wait for clean-up, or a restart for handlers. */
+  private conclude(): void {
+    if (this.end || (!this.result && (this.handlers.size > 0 || branches.cleaning > 0)) || runs.lingers()) return;
+    try {
+      this.end = this.result ?? (this.next && ["restart", this.next()]);
+    } catch (thrown) {
+      this.end = this.failure(thrown);
     }
   }
 
@@ -267,20 +317,16 @@ export class Replay {
   private failure(thrown: unknown): End {
     const failed = (name: string, message: string): End => ["failed", name.toWellFormed(), message.toWellFormed()];
     // Every entry of a `Promise.any` has failed.
-    if (project.isSecond && thrown instanceof AggregateError && thrown.errors.length > 0)
-      return this.failure(thrown.errors.find((one) => one instanceof Cancelled) ?? thrown.errors[0]);
+    if (thrown instanceof AggregateError && thrown.errors.length > 0)
+      return this.failure(
+        thrown.errors.find(isBug) ?? thrown.errors.find((one) => one instanceof Cancelled) ?? thrown.errors[0],
+      );
     if (thrown instanceof StepRefused) return failed(thrown.code, thrown.message);
     if (thrown instanceof StepUnknown) return failed("outcome_unknown", thrown.message);
     if (thrown instanceof Cancelled) return failed("cancelled", thrown.message);
-    const refusal = failureOf(thrown, this.definition.errors)?.[1];
-    // That of a validation library has a stack trace.
-    if (refusal && !(thrown instanceof Refusal)) host.log(1, `run ${JSON.stringify(runs.name())} failed: ${explain(thrown)}`);
+    const refusal = isBug(thrown) ? undefined : failureOf(thrown, this.definition.errors)?.[1];
     if (refusal) return failed(refusal.slice(0, refusal.indexOf(":")), refusal.slice(refusal.indexOf(":") + 2));
-    const explained = explain(thrown);
-    const isDeliberate = thrown instanceof Error && thrown.constructor === Error;
-    if (project.isSecond || isBug(thrown)) return ["bug", explained + (isDeliberate ? TO_FAIL : "")];
-    host.log(0, `key ${JSON.stringify(host.key())}, run ${JSON.stringify(runs.name())} failed: ${explained}`);
-    return failed((thrown instanceof Error && errorName(thrown.constructor.name)) || "error", explained);
+    return ["bug", causeOf(thrown)];
   }
 }
 

@@ -11,6 +11,7 @@ import type { HttpOptions } from "../messages/types.js";
 import { keepShapes } from "../warm.js";
 import { runs } from "./natives.js";
 import type { Definition, Reading, Replay } from "./replay.js";
+import { ALL, Later, away, changeCallers, enter, leave } from "./shields.js";
 
 /** The end of the year 9999. */
 const LAST_TIME_MS = 253_402_300_799_999;
@@ -84,12 +85,16 @@ export class WorkflowContext {
   }
 
   async shield(work: () => unknown): Promise<unknown> {
-    runs.shield(2, true);
+    const frame = enter(ALL);
     try {
-      return await work();
+      return await away(frame, work());
     } finally {
-      runs.shield(2, false);
+      leave(frame);
     }
+  }
+
+  cancel(step: unknown): void {
+    this.replay.cancel(step);
   }
 
   child(run: string | { key: string; name: string }, workflow: unknown, ...values: unknown[]): Promise<unknown> {
@@ -107,12 +112,14 @@ export class WorkflowContext {
   }
 
   ignoreCancel(): void {
-    runs.ignoreCancel();
+    if (!runs.ignoreCancel()) changeCallers({ shield: ALL });
   }
 
   restart(...values: unknown[]): Promise<void> {
-    this.replay.restart = encodeArguments(this.replay.definition, values);
-    return Promise.resolve();
+    const [first] = values;
+    return this.replay.restart(() =>
+      encodeArguments(this.replay.definition, first instanceof Later ? first.values() : values),
+    );
   }
 
   private reading(signal: string): Reading {

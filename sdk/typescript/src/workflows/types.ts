@@ -22,11 +22,42 @@ export interface Workflow {
   sleep(delay: number | Date): Promise<void>;
   /** Waits for the next value that a command gives to `cx.signal` under this name. */
   signal<Value = void>(name: string): Promise<Value>;
+  /**
+   * Waits for the signal's next value, for a delay in milliseconds or until a time. It gives `undefined` after the
+   * timeout, and then takes no later value. A signal without a value gives `true`.
+   */
+  signal<Value = void>(
+    name: string,
+    options: { timeout: number | Date },
+  ): Promise<([Value] extends [void] ? true : Value) | undefined>;
+  /** Calls the handler with every value of this signal, whatever the workflow is awaiting. */
+  onSignal<Value = void>(name: string, handler: (value: Value) => unknown): void;
+  /** Waits until the condition holds. It gives false after the timeout, a delay in milliseconds or a time. */
+  until(condition: () => boolean, timeout?: number | Date): Promise<boolean>;
+  /** Runs steps that a cancellation must not stop. It does not cover the run's other branches. */
+  shield<Result>(work: () => Promise<Result>): Promise<Result>;
+  /**
+   * Starts a workflow of any class of this plugin as a run of that class, and gives its result. The run has this
+   * run's key, unless another is given. Its failure rejects with `StepRefused` or `StepUnknown`.
+   */
+  child<A extends unknown[], Result>(
+    run: string | { key: string; name: string },
+    workflow: (wf: Workflow, ...values: A) => Promise<Result>,
+    ...values: NoInfer<A>
+  ): Promise<Result>;
   /** False in a run that passed this place before the code had this call, and otherwise true. */
   patched(name: string): boolean;
+  /**
+   * Stops one step, given the promise that `wf` gave for it. If it has had no effect, it rejects with `StepRefused`,
+   * whose code is `step_cancelled` or `child_cancelled`.
+   */
+  cancel(step: Promise<unknown>): void;
   /** From here on, the run ignores a cancellation unless that is forced. */
   ignoreCancel(): void;
-  /** `return wf.restart(...values)` begins the run again with these arguments and an empty journal. */
+  /**
+   * `return wf.restart(...values)` ends the run's code, and begins it again with an empty journal. The `finally`
+   * blocks around the call and the running handlers finish first, and the arguments include what handlers change.
+   */
   restart(...values: unknown[]): Promise<never>;
 }
 
@@ -93,6 +124,8 @@ export interface RunControl {
   ): void;
   /** Gives a value to the run's `wf.signal(signal)`, now or when it gets there. False if the run has ended. */
   signal(name: string, signal: string, value?: unknown): boolean;
-  /** Has the run's waits or its next step reject with `Cancelled`. False if the run has ended. */
+  /** Has all of the run's steps but its clean-up reject with `Cancelled`. False if the run has ended. */
   cancel(name: string): boolean;
+  /** Removes an ended run, so that its name can be started again. False if the run is running or unknown. */
+  forget(name: string): boolean;
 }

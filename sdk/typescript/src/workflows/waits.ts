@@ -1,12 +1,9 @@
 /**
  * Tracks which sleeps and signals are still awaited. JavaScript never withdraws the loser of a race, which would
- * otherwise take a later value, or the run's cancellation, and lose it.
+ * otherwise take a later value and lose it.
  */
 
-import { running } from "../host.js";
-import { project } from "../strict.js";
 import { runs } from "./natives.js";
-import { watch } from "./strikes.js";
 
 type Handler<T, R> = ((value: T) => R | PromiseLike<R>) | null | undefined;
 type Executor = ConstructorParameters<typeof Promise<unknown>>[0];
@@ -37,6 +34,12 @@ export class Wait extends Promise<unknown> {
     this.setAwaited(true);
   }
 
+  /** Keeps a cancellation from rejecting its steps, since clean-up awaits it. */
+  shield(): void {
+    if (this.step !== undefined) runs.shieldWait(this.step);
+    for (const source of this.sources) source.shield();
+  }
+
   private setAwaited(isAwaited: boolean): void {
     if (isAwaited === this.isAwaited) return;
     this.isAwaited = isAwaited;
@@ -58,11 +61,6 @@ for (const name of ["race", "any", "all", "allSettled"]) {
     const entries = [...given];
     const waits = entries.filter((entry) => entry instanceof Wait);
     const combined = combine.call(waits.length === 0 ? this : Combined, entries);
-    if (running.isWorkflow && project.isSecond && name !== "allSettled" && waits.length < entries.length)
-      watch(
-        entries.filter((entry) => !(entry instanceof Wait)),
-        combined,
-      );
     if (waits.length === 0) return combined;
     const release = (): void => combined.consume([]);
     combined.consume(waits);

@@ -10,7 +10,7 @@ use std::{
 };
 
 use flate2::{Compression, write::GzEncoder};
-use raft_kv_tests::cli;
+use raft_kv_tests::{WallClock, cli};
 
 use super::*;
 
@@ -57,7 +57,7 @@ fn advising(request: &Request, is_first: bool) -> Option<Response> {
         "useless" => with(500, "stripe-should-retry", "false"),
         "stored" => with(500, "idempotent-replayed", "true"),
         "broken" => with(500, "x-trace", "7"),
-        "busy" => with(503, "x-trace", "7"),
+        "busy" => with(503, "x-trace", "7").with_header("retry-after", "0"),
         "gateway" => Response::new(524),
         "conflict" => Response::new(409),
         "moved" => with(301, "location", "/elsewhere"),
@@ -176,6 +176,39 @@ async fn failing_calls_beyond_the_memory_hold_up_no_other_and_an_operator_picks_
     assert_eq!((attempts.count(), site.outbox("list")), (4, 2));
     assert_eq!(site.outbox("retry --waiting --error 429"), 2);
     site.await_outbox("list", 0);
+}
+
+#[tokio::test]
+async fn the_day_of_a_call_counts_from_its_first_attempt_through_restarts() {
+    let mock = MockEndpoint::start(|_| Some(Response::new(429).with_header("retry-after", "3600")));
+    let file = entry("api", &mock, "") + &entry("late", &mock, "");
+    let mut site = Site::start(NodeOptions::new(), &file).await;
+    let shop = site.shop().await;
+    let await_attempts = |count| {
+        wait_for("the attempts", PATIENCE, || (mock.requests().len() == count).then_some(()));
+    };
+    let clock = WallClock::of(&mut site.node);
+    let restart_at_hour = |site: &mut Site, hour: i64| {
+        site.node.kill();
+        clock.set_ahead(hour * 3_600_000);
+        site.node.restart();
+    };
+    shop.send("api", "POST /tried", "\n").await;
+    shop.send("late", "POST /untried", "\n").await;
+    await_attempts(1);
+    site.wait_for_error("no grant");
+
+    // The service has forgotten the key of the one, and has never seen that of the other.
+    restart_at_hour(&mut site, 25);
+    assert!(shop.outcome("POST /tried").await.contains("no answer within 24 hours"));
+    site.client.admin().grant("shop", Grantee::endpoint("late")).await.unwrap();
+    await_attempts(2);
+    restart_at_hour(&mut site, 48);
+    await_attempts(3);
+    restart_at_hour(&mut site, 50);
+    assert!(shop.outcome("POST /untried").await.contains("no answer within 24 hours"));
+    let paths = Vec::from_iter(mock.requests().into_iter().map(|request| request.path));
+    assert_eq!(paths, ["tried", "untried", "untried"].map(|end| format!("/{SECRET}/{end}")));
 }
 
 #[tokio::test]

@@ -15,6 +15,10 @@ use super::{client, tool};
 use crate::stdout_of;
 
 const SOURCE: &str = include_str!("diary.rs.txt");
+const SHELVES: &str = "const COUNT: usize = 1000_u64 as usize;
+pub fn of(number: u64) -> usize { number as usize % COUNT }
+/// @scratch
+#[allow(dead_code)] static SEEN: std::sync::Mutex<&str> = std::sync::Mutex::new(include_str!(\"../Cargo.toml\"));";
 /// Debian's compiler builds the standard library first.
 const WITHIN: Duration = Duration::from_secs(900);
 
@@ -29,6 +33,7 @@ fn project() -> (TempDir, PathBuf) {
         "[dependencies]\nrand = \"0.9\"\nserde_json = \"1\"",
     );
     fs::write(project.join("src/lib.rs"), SOURCE).unwrap();
+    fs::write(project.join("src/shelves.rs"), SHELVES).unwrap();
     (folder, project)
 }
 
@@ -105,14 +110,23 @@ async fn crates_use_the_logs_time_and_entropy_and_deploy_stops_a_version_that_br
         logs.wait_for("key \"empty\", method tear, at src/lib.rs:21:9: attempt to subtract", 1);
     assert!(said.lines().count() == 3 && !said.contains('\x1b'), "{said}");
 
-    assert_eq!(call("mine token").code, 0);
-    logs.wait_for("a query has no random numbers", 1);
+    assert_eq!(call("mine shelf number=4000000123").text(), "123\n");
+    for (words, problem) in [
+        ("mine token page=1", "a query has no random numbers"),
+        ("mine shelf number=5000000123", "at src/shelves.rs:2:36: `as usize` would drop bits"),
+    ] {
+        assert_eq!(call(words).code, 3, "{words}");
+        logs.wait_for(problem, 1);
+    }
 
     assert!(stdout_of(&mut deploy("")).ends_with("0.1.0 already\n"));
-    edit(&project, "src/lib.rs", "allow(deprecated)", "deny(deprecated)");
-    let said = refusal(&mut tool(&project, "build"));
-    assert!(said.contains("this edit is lost") && said.contains("src/lib.rs:34:9"), "{said}");
-    edit(&project, "src/lib.rs", "deny(deprecated)", "allow(deprecated)");
+    edit(&project, "src/lib.rs", "allow(deprecated)", "allow(unused)");
+    edit(&project, "src/shelves.rs", "@scratch", "@lasting");
+    let said = refusal(&mut deploy(""));
+    assert!(said.contains("src/lib.rs:34:9: error: this edit is lost"), "{said}");
+    assert!(said.contains("src/shelves.rs:4:28: error: the static `SEEN` is reset"), "{said}");
+    edit(&project, "src/lib.rs", "allow(unused)", "allow(deprecated)");
+    edit(&project, "src/shelves.rs", "@lasting", "@scratch");
     edit(&project, "src/lib.rs", "pages: u32", "pages: std::num::Wrapping<i8>");
     edit(&project, "src/lib.rs", "(1001, self.pages)", "(1001, 0)");
     assert!(refusal(&mut deploy("")).contains("Cargo.toml"));
@@ -258,7 +272,14 @@ fn the_template_passes_its_tests_and_compile_errors_point_at_their_lines() {
             r#"fn go(&mut self, cx: &Cx, n: u8) { cx.timer("t").after(seconds(1)).go(n); } pub fn total("#,
             "a timer cannot call this method",
         ),
-        ("#[object]", "#[object(layuot = 2)]", "the options are"),
+        (
+            "#[object(workflows",
+            "#[stored] #[derive(PartialEq, PartialOrd)] enum Rank { Low, High } \
+             impl raft_kv_sdk::object::Sortable for Rank {} \
+             #[object(added)] struct Jobs { #[object(index(self: Rank))] jobs: Table<u8, Rank> } #[object(workflows",
+            "orders this enum by its variants' names",
+        ),
+        ("#[object(workflows", "#[object(layuot", "the options are"),
     ] {
         fs::write(project.join("src/lib.rs"), source.replace(from, to)).unwrap();
         let line = 1 + source.lines().position(|line| line.contains(from)).unwrap();

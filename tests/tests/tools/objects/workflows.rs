@@ -19,7 +19,11 @@ async fn deploy_names_the_rust_run_that_it_would_break() {
     super::new_project(folder.path(), "loans");
     fs::remove_dir_all(project.join("tests")).unwrap();
     fs::remove_file(project.join("commands.txt")).ok();
-    fs::write(project.join("src/lib.rs"), include_str!("loans.rs.txt")).unwrap();
+    let source = include_str!("loans.rs.txt");
+    fs::write(project.join("src/lib.rs"), source.replace(", workflows = 2", "")).unwrap();
+    let said = refusal(&mut tool(&project, "build"));
+    assert!(said.contains("needs `#[object(workflows = 2)]` on its main type"), "{said}");
+    fs::write(project.join("src/lib.rs"), source).unwrap();
     let web = WebFile::open_to("loans", "");
     let node = NodeOptions::new().arg("--web-file").arg(web.path());
     let cluster = ClusterOptions::new().node(node).start();
@@ -38,7 +42,9 @@ async fn deploy_names_the_rust_run_that_it_would_break() {
         });
     }
     run("workflow cancel bob book");
-    assert_eq!(json("workflow show bob book")["status"], "cancelled");
+    wait_for("the run to end", Duration::from_secs(30), || {
+        (json("workflow show bob book")["status"] == "cancelled").then_some(())
+    });
     let listed = ["a --status running", "b --status running"]
         .map(|filter| run(&format!("workflow list {filter}")));
     assert!(listed[0].contains("ada") && !listed[1].contains("book"), "{listed:?}");

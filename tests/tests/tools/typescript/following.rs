@@ -12,7 +12,10 @@ use crate::{objects::client, stdout_of};
 const WITHIN: Duration = Duration::from_secs(60);
 const TRACEPARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
-fn follow(project: &Project) {
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn lines_name_run_and_sender_and_a_trace_goes_on_through_the_runner() {
+    let project = Project::new("shop");
     project.write(include_str!("following.ts"));
     let api = MockEndpoint::start(|_| Some(Response::new(200)));
     let node =
@@ -72,18 +75,4 @@ fn follow(project: &Project) {
     };
     assert_eq!(origin_of("reserved by step"), Some(json!(["stock", null, "c1", null, "pay"])));
     assert_eq!(origin_of("paid"), Some(json!(["c1", "pay", null, null, null])));
-}
-
-#[test]
-#[ignore = "needs other tools: make test-tools"]
-fn lines_name_run_and_sender_and_a_trace_goes_on_through_the_runner() {
-    follow(&Project::new("shop"));
-}
-
-#[test]
-#[ignore = "needs other tools: make test-tools"]
-fn the_same_holds_for_a_run_within_its_commands() {
-    let project = Project::new("shop");
-    project.edit("package.json", r#""workflows": 2, "#, "");
-    follow(&project);
 }

@@ -1,4 +1,4 @@
-//! The standard globals beside those of Node.js, and the builder's warnings.
+//! The standard globals beside those of Node.js, and the builder's findings.
 
 use std::{fs, process::Command};
 
@@ -18,22 +18,34 @@ const IN_NODE: &str = "import('./src/expressions.js').then(({ expressions, excep
     console.log(JSON.stringify(rows));
 })";
 
-const WARNINGS: [&str; 5] = [
-    "callers get `SKUNotFound` as `skunot_found`",
-    "src/index.ts:15:29: warning: `calls` is reset after each call: keep a value that must last in a field",
-    "`seen` is reset",
-    "`Globals.next` is reset",
-    "`orders` is checked for its type, but not by the rules of `Order`",
-];
+const WARNINGS: [&str; 1] = ["callers get `SKUNotFound` as `skunot_found`"];
+const SLIPS: &str = include_str!("slips.ts");
+const IDS: &str = "let last = 0;\nexport const nextId = (): number => ++last;";
 
-/// Relies on the globals of the level 3 release.
-const EARLIER_SOURCE: &str = "class Own { own = 1; }
+/// Declares a global of its own that the library has too.
+const POLYFILL: &str = "class Own { own = 1; }
     declare global { var URL: typeof Own; }
     globalThis.URL = Own;
     export default class Links {
-        own() { return [new URL().own, new Date(0).toLocaleDateString(), 'a'.localeCompare('B') > 0].join(); }
-        text() { return new TextDecoder().decode(new Uint8Array([255])); }
+        own() { return `own ${new URL().own}`; }
     }";
+
+fn assert_slips_are_refused(project: &Project) {
+    project.write(SLIPS);
+    fs::write(project.folder.join("src/ids.ts"), IDS).unwrap();
+    let built = project.tool("build").output().unwrap();
+    let said = String::from_utf8_lossy(&built.stderr);
+    let marked = (1..).zip(SLIPS.lines());
+    let marked = marked
+        .filter_map(|(at, line)| Some((format!("src/index.ts:{at}:"), line.split_once(" // ")?.1)));
+    let expected = Vec::from_iter(marked.chain([("src/ids.ts:2:".to_owned(), "`last` is reset")]));
+    for (place, words) in &expected {
+        let is_named = said.lines().any(|line| line.starts_with(place) && line.contains(words));
+        assert!(is_named, "{place} {words}: {said}");
+    }
+    assert_eq!(said.matches(": error: ").count(), expected.len(), "{said}");
+    assert_eq!(built.status.code(), Some(1));
+}
 
 #[test]
 #[ignore = "needs other tools: make test-tools"]
@@ -49,6 +61,7 @@ fn globals_behave_as_in_node_or_name_the_remedy() {
             .args(["install", "--no-audit", "--prefer-offline"])
             .args(PACKAGES.split(' ')),
     );
+    assert_slips_are_refused(&project);
     project.write(include_str!("globals.ts"));
     fs::write(project.folder.join("src/expressions.js"), include_str!("expressions.js")).unwrap();
     let said = stdout_of(program("node").args(["--eval", IN_NODE]));
@@ -73,11 +86,9 @@ fn globals_behave_as_in_node_or_name_the_remedy() {
     assert!(log.contains("Assertion failed: ada has 5% left"), "{log}");
     assert_eq!(log.matches("by their code points").count(), 1, "{log}");
 
-    project.write(EARLIER_SOURCE);
-    project.edit("package.json", r#""strict": true,"#, "");
-    let said = String::from_utf8(project.tool("build").output().unwrap().stderr).unwrap();
-    assert!(said.contains("warning: `localeCompare` follows en-US only with"), "{said}");
-    fs::write(project.folder.join("commands.txt"), "own\ntext\n").unwrap();
+    project.write(POLYFILL);
+    stdout_of(&mut project.tool("build"));
+    fs::write(project.folder.join("commands.txt"), "own\n").unwrap();
     let said = stdout_of(&mut project.tool("test target/globals.wasm"));
-    assert!(said.contains("1,01/01/1970,true") && said.contains("not valid utf-8"), "{said}");
+    assert!(said.contains("own 1"), "{said}");
 }

@@ -8,12 +8,6 @@ const Order = z.object({ count: z.number().min(1) });
 type Order = z.infer<typeof Order>;
 const validate = (order: Order): Order => Order.parse(order);
 
-let calls = 0;
-const seen = new Set<string>();
-const prepared: string[] = [];
-["a"].forEach((name) => prepared.push(name));
-const count = (): number => ++calls;
-
 class Base {
   later(cx: Cx<string>): void {
     cx.timer("ring").after(1, this.ring);
@@ -29,17 +23,14 @@ class Middle extends Base {}
 class SKUNotFound extends NotFound {}
 
 export default class Globals extends Middle {
-  private static next = 0;
-
   compare(cx: Cx, name: string, expected: string): string {
     const found = JSON.stringify([(expressions as Record<string, () => unknown>)[name]?.()]);
     return found === expected ? "as in Node.js" : found;
   }
 
-  unchecked(orders: Order[]): number {
-    if (orders.length > 99) throw new SKUNotFound();
-    seen.add("a");
-    return orders.length + prepared.length + count() + Globals.next++;
+  stock(count: number): number {
+    if (count > 99) throw new SKUNotFound();
+    return count;
   }
 
   checked(order: Order, link: string): string {

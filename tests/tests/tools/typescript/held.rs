@@ -79,19 +79,18 @@ impl Club {
     }
 }
 
-fn project(has_new_rules: bool) -> Project {
+fn project() -> Project {
     let project = Project::new("club");
     project.write(include_str!("held/club.ts"));
     fs::remove_dir_all(project.folder.join("tests")).unwrap();
-    let words =
-        if has_new_rules { "set raftkv.workflows=2 --json" } else { "delete raftkv.workflows" };
-    stdout_of(Command::new("npm").current_dir(&project.folder).arg("pkg").args(words.split(' ')));
     project
 }
 
 /// No timer fires on this node, so only a retry can move a held run.
-fn runs_are_held_by_a_bug_and_go_on(has_new_rules: bool) {
-    let project = project(has_new_rules);
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn a_bug_holds_runs_until_a_rollback_or_a_retry() {
+    let project = project();
     let mut club = Club(NodeOptions::new().shards(1).env(FAILPOINTS, without(&["wakes"])).start());
     let deploy = |club: &Club, words: &str| {
         project.tool(&format!("deploy --endpoints {} {words}", club.0.endpoint()))
@@ -153,14 +152,40 @@ fn runs_are_held_by_a_bug_and_go_on(has_new_rules: bool) {
 
 #[test]
 #[ignore = "needs other tools: make test-tools"]
-fn a_bug_holds_runs_until_a_rollback_or_a_retry() {
-    runs_are_held_by_a_bug_and_go_on(true);
-}
+fn failed_runs_fail_a_canary_and_are_resumed_after_its_rollback() {
+    let (project, club) = (project(), Club(NodeOptions::new().shards(1).start()));
+    let deploy =
+        |words: &str| project.tool(&format!("deploy --endpoints {} {words}", club.0.endpoint()));
+    stdout_of(&mut deploy("--no-canary"));
+    club.call_all("a", "join");
+    club.call_all("b", "join");
 
-#[test]
-#[ignore = "needs other tools: make test-tools"]
-fn a_bug_holds_runs_under_the_old_rules_too() {
-    runs_are_held_by_a_bug_and_go_on(false);
+    project.edit(
+        "src/index.ts",
+        "import type { Cx, Workflow }",
+        "import { Conflict, type Cx, type Workflow }",
+    );
+    project.edit(
+        "src/index.ts",
+        "return PLANS",
+        "if (plan) throw new Conflict('no plan');\n  return PLANS",
+    );
+    project.edit("package.json", "\"0.1.0\"", "\"0.2.0\"");
+    let mut canary = deploy("--canary-time 10s");
+    let canary = canary.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    wait_for("the canary", WITHIN, || club.0.status()["shards"].to_string().find("\"0.2.0\""));
+    club.call_all("a", "wake");
+    let ended = canary.wait_with_output().unwrap();
+    let said = String::from_utf8_lossy(&ended.stderr);
+    assert!(!ended.status.success() && said.contains("workflow runs failed"), "{said}");
+    let log = club.run("plugin logs --failures --object a0");
+    assert!(log.contains("run run] the run failed: conflict: no plan"), "{log}");
+    assert!(club.run("workflow retry a0 run").starts_with("retried"));
+    assert_eq!(club.json("workflow wait a0 run --within 2m")[0]["result"], 500);
+
+    club.run("plugin activate club 0.2.0");
+    club.call_all("b", "wake");
+    wait_for("the count", WITHIN, || club.run("status").find("club: 30 of 30 runs have failed"));
 }
 
 #[test]
@@ -173,7 +198,7 @@ fn a_long_run_shows_its_turn_its_pages_and_the_attempts_of_a_step() {
     });
     let node = NodeOptions::new().shards(1).arg("--endpoints-file").arg(api.file("api", ""));
     let mut club = Club(node.env(FAILPOINTS, without(&["messages"])).start());
-    stdout_of(&mut project(true).tool(&format!("deploy --endpoints {}", club.0.endpoint())));
+    stdout_of(&mut project().tool(&format!("deploy --endpoints {}", club.0.endpoint())));
     club.run("keyspace grant club --endpoint api");
     club.run("object call ada order");
     let turn = club.json("outbox list --sender ada --path run").remove(0);

@@ -14,7 +14,7 @@ const CALLS: [(&str, &str); 40] = [
     ("bump", r#"answers [2,1]; writes \x08key = {count:2,last:2023-11-14T22:13:22.000Z}"#),
     ("lastYear", "answers 2023"),
     (
-        r#"echo {"tree":{"name":"a","junk":1,"children":[{"name":"b"}]}}"#,
+        r#"echo {"tree":{"name":"a","children":[{"name":"b"}]}}"#,
         "answers {tree:{name:a,children:[{name:b}]},shape:null}",
     ),
     (
@@ -71,7 +71,6 @@ const CALLS: [(&str, &str); 40] = [
 #[ignore = "needs other tools: make test-tools"]
 fn types_are_checked_and_each_fault_fails_its_call_alone() {
     let project = Project::new("probe");
-    project.edit("package.json", r#""strict": true,"#, "");
     project.write(&format!("\u{feff}{}", PROBE.replace('\n', "\r\n")));
     let calls = CALLS.map(|(call, _)| call).join("\n");
     fs::write(project.folder.join("commands.txt"), format!("{calls}\n@wait 3s\ndraw\ndraw\n"))
@@ -157,26 +156,13 @@ fn the_template_runs_and_the_builder_names_each_mistake_with_its_line_and_remedy
         let said = refusal(&mut project.tool("build"));
         assert!(said.contains(expected), "{said}");
     }
-    project.edit("package.json", r#""strict": true,"#, "");
-    for (members, expected) in [
-        (
-            "private async pay() {} seen = new Map<string, Int>(); at: string | Date = '';",
-            [
-                "5:11: error: a function or a method",
-                "Map<string, Int> cannot",
-                "a Date from a string",
-            ],
-        ),
-        (
-            "rows = new Table<string, { n: Int; all: Int[] }>(); \
-             edit(cx: Cx) { this.rows.get('')!.n = 1; this.rows.get('')!.all.push(1); }",
-            ["Cannot assign to 'n'", "not callable", "`set` a changed copy"],
-        ),
-    ] {
-        let source = source.replacen("Invalid }", "Invalid, Table }", 1);
-        project.write(&source.replacen("private sum", &format!("{members} private sum"), 1));
-        let said = refusal(&mut project.tool("build"));
-        assert!(expected.iter().all(|part| said.contains(part)), "{said}");
+    let members = "private async pay() {} seen = new Map<string, Int>(); at: string | Date = '';";
+    project.write(&source.replacen("private sum", &format!("{members} private sum"), 1));
+    let said = refusal(&mut project.tool("build"));
+    for part in
+        ["5:11: error: a function or a method", "Map<string, Int> cannot", "a Date from a string"]
+    {
+        assert!(said.contains(part), "{said}");
     }
     let output = project.tool("build").env("PATH", "").output().unwrap();
     assert_eq!(output.status.code(), Some(3));

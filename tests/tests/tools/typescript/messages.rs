@@ -27,9 +27,7 @@ fn build(project: &Project, name: &str, source: &str) -> Vec<&'static str> {
 #[ignore = "needs other tools: make test-tools"]
 fn messages_end_alike_on_a_node_and_in_the_kit() {
     let project = Project::new("probe");
-    project.edit("package.json", r#""strict": true"#, r#""strict": false"#);
     assert!(build(&project, "plain", include_str!("messages/plain.ts")).is_empty());
-    project.edit("package.json", r#""strict": false"#, r#""strict": true"#);
     assert_eq!(build(&project, "probe", include_str!("messages/probe.ts")), ["send_for", "origin"]);
     let write = |file: &str, text: &str| fs::write(project.folder.join(file), text).unwrap();
     fs::remove_file(project.folder.join("tests/counter.test.ts")).unwrap();

@@ -20,7 +20,7 @@ const TOOL_CALLS: usize = 12;
 
 fn project() -> Project {
     let project = Project::new("patterns");
-    project.npm("install --no-audit --prefer-offline croner@11.2.3");
+    project.npm("install --no-audit --prefer-offline croner@11.2.3 p-limit@7.3.3");
     let sources = workspace().join("tests/tests/tools/typescript/patterns");
     let read = |name: &str| fs::read_to_string(sources.join(name)).unwrap();
     let write = |file: &str, text: String| fs::write(project.folder.join(file), text).unwrap();
@@ -30,16 +30,22 @@ fn project() -> Project {
     }
     fs::remove_file(project.folder.join("tests/counter.test.ts")).unwrap();
     for name in [
+        "cancels.test.ts",
+        "cancels.ts",
+        "drawn.test.ts",
+        "drawn.ts",
         "patterns.test.ts",
         "reports.test.ts",
         "reports.ts",
+        "shapes.test.ts",
+        "shapes.ts",
         "stage.ts",
-        "strikes.ts",
-        "strikes.test.ts",
     ] {
         write(&format!("tests/{name}"), read(name));
     }
-    write("tests/next.ts", read("reports.ts").replace("boolean = false", "boolean = true"));
+    for (first, next) in [("reports.ts", "tests/next.ts"), ("drawn.ts", "tests/redrawn.ts")] {
+        write(next, read(first).replace("boolean = false", "boolean = true"));
+    }
     project
 }
 

@@ -6,7 +6,7 @@ interface Tree {
 }
 type Shape = { kind: "circle"; radius: number } | { kind: "square"; side: number };
 class TooEarly extends Precondition {}
-
+/** @scratch */
 let calls = 0;
 const depth = (left: number): number => (left === 0 ? 0 : 1 + depth(left - 1));
 const mapped = (left: number): number => (left === 0 ? 0 : 1 + ([left - 1].map(mapped)[0] ?? 0));

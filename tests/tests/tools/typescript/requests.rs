@@ -82,7 +82,7 @@ fn an_effect_has_one_key_and_code_can_give_up() {
 
     // In the restored keyspace, both would be unknown.
     run("keyspace grant other --endpoint api");
-    for (status, note) in [(503, "refused why"), (500, "unknown why")] {
+    for (status, note) in [(429, "refused why"), (500, "unknown why")] {
         call("other", &format!("{status} ask status={status}"));
         let noted = wait_for("both outcomes", WITHIN, || {
             Some(call("other", &format!("{status} noted"))).filter(|notes| notes[1].is_string())

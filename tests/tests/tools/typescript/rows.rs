@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::Project;
-use crate::stdout_of;
+use crate::{objects::refusal, stdout_of};
 
 const COMMANDS: &str = r#"
 sum
@@ -55,19 +55,21 @@ fn ten_thousand_rows_fit_the_default_fuel_and_plans_agree_with_checks() {
 #[ignore = "needs other tools: make test-tools"]
 fn a_table_has_no_enumerable_members() {
     let project = Project::new("board");
-    project.write(
-        "import { Table } from 'raftkv-plugin';
+    let source = "import { Table } from 'raftkv-plugin';
+        const hidden = (table: object) => table;
         export default class Board {
             plain = new Table<string, number>();
             indexed = new Table<string, number>().index('value');
             members() { return `found ${Object.keys(this.indexed).length + Object.values(this.plain).length}`; }
-        }",
-    );
-    let warnings = String::from_utf8(project.tool("build").output().unwrap().stderr).unwrap();
+        }";
+    project.write(source);
+    let errors = refusal(&mut project.tool("build"));
+    for remedy in ["`this.indexed.keys()`", "`this.plain.values()`"] {
+        assert!(errors.contains(remedy), "{errors}");
+    }
+    project.write(&source.replace("(this.", "(hidden(this.").replace(").length", ")).length"));
     fs::write(project.folder.join("commands.txt"), "members\n").unwrap();
+    stdout_of(&mut project.tool("build"));
     let said = stdout_of(&mut project.tool("test target/board.wasm"));
     assert!(said.contains("found 0"), "{said}");
-    for remedy in ["`this.indexed.keys()`", "`this.plain.values()`"] {
-        assert!(warnings.contains(remedy), "{warnings}");
-    }
 }

@@ -1,4 +1,4 @@
-//! The runs that commit 667976ef left asleep in `tests/fixtures/level-4.tar.xz` finish on each kind of module.
+//! The runs that releases left asleep under the first rules of workflows finish on each kind of module.
 
 use std::{
     fs,
@@ -18,21 +18,18 @@ use crate::{
 };
 
 const KEYS: [&str; 2] = ["flushed", "replayed"];
+/// The recordings of 0.2.0 and 0.3.0.
+const ARCHIVES: [&str; 2] = ["level-4.tar.xz", "level-5.tar.xz"];
 
 /// The recorded modules' source, built anew.
 struct Version {
     number: &'static str,
-    has_new_rules: bool,
     /// It fails after its sleep.
     has_bug: bool,
 }
 
-const VERSIONS: [Version; 4] = [
-    Version { number: "0.2.0", has_new_rules: false, has_bug: false },
-    Version { number: "0.2.1", has_new_rules: false, has_bug: true },
-    Version { number: "0.3.0", has_new_rules: true, has_bug: false },
-    Version { number: "0.3.1", has_new_rules: true, has_bug: true },
-];
+const VERSIONS: [Version; 2] =
+    [Version { number: "0.3.0", has_bug: false }, Version { number: "0.3.1", has_bug: true }];
 
 fn source(path: &str) -> String {
     fs::read_to_string(workspace().join(path)).unwrap()
@@ -47,9 +44,9 @@ struct Record {
 }
 
 impl Record {
-    fn start(plugin: &'static str) -> Self {
+    fn start(archive: &str, plugin: &'static str) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let archive = workspace().join("tests/fixtures/level-4.tar.xz");
+        let archive = workspace().join("tests/fixtures").join(archive);
         stdout_of(Command::new("tar").arg("-xf").arg(archive).current_dir(folder.path()));
         let seconds = fs::read_to_string(folder.path().join("time")).unwrap();
         let time = Duration::from_secs(seconds.trim().parse::<u64>().unwrap() + 1);
@@ -99,16 +96,15 @@ impl Record {
         }
     }
 
-    /// `build` gives the module of a version.
-    async fn assert_all_finish(&self, build: impl Fn(&Version) -> Vec<u8>) {
+    async fn assert_all_finish(&self, modules: &[Vec<u8>]) {
         self.restore("old");
         self.set_hours_later("old", 2).await;
         self.assert_runs_finish_once("old");
-        for version in &VERSIONS {
+        for (version, bytes) in VERSIONS.iter().zip(modules) {
             let (plugin, number) = (self.plugin, version.number);
             let keyspace = &format!("v{}", number.replace('.', "-"));
             let module = self.folder.path().join("module.wasm");
-            fs::write(&module, build(version)).unwrap();
+            fs::write(&module, bytes).unwrap();
             self.restore(keyspace);
             self.run(keyspace, &format!("plugin upload {}", module.display()));
             self.run(keyspace, &format!("plugin activate {plugin} {number}"));
@@ -122,6 +118,14 @@ impl Record {
             }
             self.assert_runs_finish_once(keyspace);
         }
+    }
+}
+
+/// `build` gives the module of a version.
+async fn assert_all_finish(plugin: &'static str, build: impl Fn(&Version) -> Vec<u8>) {
+    let modules = VERSIONS.each_ref().map(build);
+    for archive in ARCHIVES {
+        Record::start(archive, plugin).assert_all_finish(&modules).await;
     }
 }
 
@@ -144,14 +148,10 @@ async fn typescript_runs_finish_on_their_module_on_new_ones_and_after_a_bad_one(
             add_bug(&project.folder, "src/orders.ts", "await wf.sleep(minutes(60));", bug);
         }
         project.npm(&format!("pkg set version={}", version.number));
-        project.npm(match version.has_new_rules {
-            true => "pkg set raftkv.workflows=2 --json",
-            false => "pkg delete raftkv.workflows",
-        });
         stdout_of(&mut project.tool("build"));
         fs::read(project.folder.join("target/seats-ts.wasm")).unwrap()
     };
-    Record::start("seats-ts").assert_all_finish(build).await;
+    assert_all_finish("seats-ts", build).await;
 }
 
 #[tokio::test]
@@ -163,9 +163,7 @@ async fn rust_runs_finish_on_their_module_on_new_ones_and_after_a_bad_one() {
     let manifest = fs::read_to_string(project.join("Cargo.toml")).unwrap();
     let build = |version: &Version| {
         let seats = source("plugins/seats/src/lib.rs") + &source("tests/fixtures/orders.rs");
-        let rules = if version.has_new_rules { "workflows = 2, " } else { "" };
-        let seats = seats.replacen("#[object(", "#[object(with(Order), ", 1);
-        let seats = seats.replace("#[object(", &format!("#[object({rules}"));
+        let seats = seats.replacen("#[object(", "#[object(with(Order), workflows = 2, ", 1);
         fs::write(project.join("src/lib.rs"), seats).unwrap();
         if version.has_bug {
             let bug = "assert!(wf.key().is_empty());";
@@ -176,5 +174,5 @@ async fn rust_runs_finish_on_their_module_on_new_ones_and_after_a_bad_one() {
         stdout_of(&mut tool(&project, "build"));
         fs::read(project.join("target/seats.wasm")).unwrap()
     };
-    Record::start("seats").assert_all_finish(build).await;
+    assert_all_finish("seats", build).await;
 }

@@ -1,6 +1,6 @@
 //! An edit is stored or refused, and a version keeps the members of another.
 
-use std::{fs, time::Duration};
+use std::time::Duration;
 
 use raft_kv_tests::{NodeOptions, cli, wait_for};
 
@@ -35,7 +35,7 @@ const EDITS: [(&str, &str); 21] = [
 ];
 
 /// Calls, each with a part of its outcome.
-const STRICT: [(&str, &str); 16] = [
+const CALLS: [(&str, &str); 16] = [
     ("identity", "the field id starts as a random value"),
     ("timers", "0 rang"),
     ("open", "null"),
@@ -54,16 +54,12 @@ const STRICT: [(&str, &str); 16] = [
     ("arm count=200", "null"),
 ];
 
-/// The same for version 2, which is not strict.
-const LENIENT: [(&str, &str); 7] = [
+/// The same for version 2.
+const LATER_CALLS: [(&str, &str); 3] = [
     ("trial", "the field ends starts as a random value or a time"),
     ("account", "0/ba/1/0"),
-    ("edit how=helper,iterate", "null"),
-    ("account", "0/ba/1/0"),
-    ("dice", "true"),
-    ("token", "-4"),
     (
-        r#"order order={"junk":1,"address":"home","lines":[{"sku":"a","count":1,"note":"A"},{"sku":"b","count":1,"note":"B"}]}"#,
+        r#"order order={"address":"home","lines":[{"sku":"a","count":1,"note":"A"},{"sku":"b","count":1,"note":"B"}]}"#,
         "null",
     ),
 ];
@@ -90,23 +86,24 @@ fn edits_are_stored_or_refused_and_a_rollback_keeps_unknown_members() {
         call("b open");
         expect(how, &(call(&format!("b edit how={how}")) + &call("b account")), part);
     }
-    STRICT.iter().for_each(|(words, part)| expect(words, &call(&format!("a {words}")), part));
+    CALLS.iter().for_each(|(words, part)| expect(words, &call(&format!("a {words}")), part));
     let rung = || Some(call("a timers")).filter(|said| said.contains("200 rang"));
     expect("timers", &wait_for("the timers", Duration::from_secs(120), rung), " 1 in one memory");
     let identity = call("a identity");
     assert_ne!(identity, call("b identity"));
 
-    project.write(&SOURCE.replace("// Version 2: ", "").replace(r#"if (step === "direct")"#, "//"));
-    fs::write(project.folder.join("package.json"), r#"{"name":"state","version":"0.2.0"}"#)
-        .unwrap();
+    project.write(&SOURCE.replace("// Version 2: ", ""));
+    project.edit("package.json", "0.1.0", "0.2.0");
     stdout_of(&mut project.tool(&deploy));
-    LENIENT.iter().for_each(|(words, part)| expect(words, &call(&format!("a {words}")), part));
+    LATER_CALLS.iter().for_each(|(words, part)| expect(words, &call(&format!("a {words}")), part));
     assert_eq!((call("a identity"), call("a trial")), (identity, call("a trial")));
-    let logs = run("plugin logs");
-    expect("logs", &logs, "method edit: an edit of a row of the table accounts is dropped");
-    expect("logs", &logs, "method order: the argument order has the unknown member junk");
+
+    // Its timer fails until the rollback.
+    call(r#"planned plan order={"address":"away","lines":[{"sku":"late","count":1}]}"#);
 
     run("plugin rollback state");
+    let has_fired = || run("object show planned --table orders").contains("late").then_some(());
+    wait_for("the later version's timer", Duration::from_secs(120), has_fired);
     expect("rollback", &call("a trial"), "no method");
     call("a reorder");
     let shown = cli::run(&endpoint, "--output json --keyspace state object show a".split(' '));

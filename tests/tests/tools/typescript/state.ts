@@ -18,6 +18,7 @@ interface Account {
 
 const fresh = (): Account => ({ n: 0, tags: ["b", "a"], due: new Date(0), pos: [0, 0] });
 const credit = (account: Account): Int => ++account.n;
+/** @scratch */
 let rings = 0;
 
 export default class State {
@@ -73,7 +74,12 @@ export default class State {
     return credit(this.find());
   }
 
+  plan(cx: Cx, order: Order): void {
+    cx.timer("order").after(0, this.order, order);
+  }
+
   order(cx: Cx, order: Order): void {
+    // Version 2: if (cx.key === "planned") throw new NotFound();
     this.orders.set("a", order);
     this.last = order;
   }

@@ -12,7 +12,6 @@ const WITHIN: Duration = Duration::from_secs(60);
 /// Builds `1.wasm` with one type, `2.wasm` with three, and `3.wasm` with steps for two of them.
 fn versions() -> Project {
     let project = Project::new("shop");
-    project.edit("package.json", r#""strict": true"#, r#""types": true"#);
     let third = include_str!("types/cart.ts");
     let second = third.replace("layout: 2, steps }", "}");
     let first = "import { Shelf } from './shelf.js'; export default class Cart extends Shelf {}";
@@ -98,7 +97,7 @@ fn expect_builds(project: &Project, cases: &[Case<'_>]) {
 
 #[test]
 #[ignore = "needs other tools: make test-tools"]
-fn the_build_names_mistakes_in_types_and_accepts_an_older_use_of_that_name() {
+fn the_build_names_mistakes_in_types() {
     let project = Project::new("shop");
     let peek = "class Order { pay(cx: Cx) { new Stock().reserve(cx); } } export const types = { Stock, Order };";
     let heir = "class Wishlist extends Cart {} export const types = { Wishlist };";
@@ -126,9 +125,4 @@ fn the_build_names_mistakes_in_types_and_accepts_an_older_use_of_that_name() {
         ],
     );
     expect_builds(&project, &[(peek, "", false, "4:29: error: `new` gives no stored Stock")]);
-    project.edit("package.json", r#""strict": true,"#, "");
-    expect_builds(
-        &project,
-        &[(TYPES, "", true, "warning: the export `types` adds no object types")],
-    );
 }

@@ -1,4 +1,4 @@
-//! The build of workflows: the rule sets, the checks of races and catches, and the shields of clean-up code.
+//! The build of workflows: the settings, the checks of races and catches, and the shields of clean-up code.
 
 use std::{fs, process::Command};
 
@@ -12,15 +12,6 @@ const HEAD: &str = "import { Cancelled, type Cx, type Workflow } from 'raftkv-pl
     async function wrap<T>(promise: Promise<T>) { return await promise; }
     export default class Cart {";
 
-const ADDITIONS: &[(&str, &str)] = &[
-    ("static async a(wf: Workflow) { await wf.signal<1>('a', { timeout: 1 }); }", SETTING),
-    ("static async b(wf: Workflow) { wf.onSignal('b', () => 1); }", SETTING),
-    ("static async c(wf: Workflow) { await wf.until(() => true); }", SETTING),
-    ("static async d(wf: Workflow) { await wf.shield(() => wf.sleep(1)); }", SETTING),
-    ("static async e(wf: Workflow) { await wf.child('c', Cart.c); }", SETTING),
-];
-
-/// Errors under the second rule set, and warnings under the first.
 const RACES: &[(&str, &str)] = &[
     ("static async a(wf: Workflow) { await Promise.race([decision(wf), wf.sleep(1)]); }", TAKES),
     ("static async b(wf: Workflow) { const p = decision(wf); await Promise.any([p]); }", TAKES),
@@ -42,11 +33,41 @@ const RACES: &[(&str, &str)] = &[
         "static async h(wf: Workflow) { const seen: 1[] = [], note = () => seen.push(1); await Promise.race([wf.signal('go').then(note)]); }",
         "never sets `seen`",
     ),
+    (
+        "static async i(wf: Workflow) { await Promise.race([wf.http('api', { deadline: 1 }).post('/'), wf.sleep(1)]); }",
+        GOES_ON,
+    ),
+    (
+        "static async j(wf: Workflow) { await Promise.any([wf.child('c', Cart.i), wf.signal('go')]); }",
+        GOES_ON,
+    ),
+    (
+        "static async k(wf: Workflow) { const p = wf.http('api').put('/'); if (!(await Promise.race([p, wf.sleep(1)]))) return; await p; }",
+        GOES_ON,
+    ),
+    (
+        "static async l(wf: Workflow) { const p = wf.http('api').put('/'); if (await Promise.race([p, wf.sleep(1)])) return (await p).status; return 0; }",
+        GOES_ON,
+    ),
 ];
+const GOES_ON: &str = "error: a request that loses this race can still take effect";
 const TAKES: &str = "a function still awaits its signal";
 
 const SWALLOWS: &str = "warning: this `catch` also takes a cancellation";
+const STALE: &str = "a copy of `n`, which a running handler may still change";
 const MISTAKES: &[(&str, &str)] = &[
+    (
+        "static async x(wf: Workflow, n: number) { wf.onSignal('x', async () => { await wf.sleep(1); n++; }); const m = n + 1; return wf.restart(m); }",
+        STALE,
+    ),
+    (
+        "static async y(wf: Workflow, n: number) { wf.onSignal('y', async () => { await wf.sleep(1); n++; }); const go = (m: number) => wf.restart({ m }.m); return go(n); }",
+        STALE,
+    ),
+    (
+        "static async z1(wf: Workflow) { try { await wf.sleep(1); } finally { void wf.sleep(1); } }",
+        "its block waits for nothing",
+    ),
     ("static async z(wf: Workflow) { if (!wf.until(() => true)) return; }", "always true"),
     ("static async i(wf: Workflow) { wf.until(() => true); }", "write `await`"),
     ("static async j(wf: Workflow) { wf.shield(() => wf.sleep(1)); }", "write `await`"),
@@ -61,10 +82,6 @@ const MISTAKES: &[(&str, &str)] = &[
         "another type",
     ),
     ("static async o(wf: Workflow) { await wf.signal<2>('n', { timeout: 1 }); }", "another type"),
-    (
-        "static async p(wf: Workflow) { await Promise.race([wf.http('api').post('/'), wf.sleep(1)]); }",
-        "`wf.http(name, { deadline })`",
-    ),
     (
         "static async q(wf: Workflow) { for (;;) try { return await wf.sleep(1); } catch {} }",
         SWALLOWS,
@@ -98,35 +115,29 @@ fn build(project: &Project) -> (Vec<String>, bool) {
     (remarks.map(str::to_owned).collect(), output.status.success())
 }
 
-fn class(cases: &[(&str, &str)]) -> String {
-    format!("{HEAD}\n{}\n}}", Vec::from_iter(cases.iter().map(|case| case.0)).join("\n"))
-}
-
 #[test]
 #[ignore = "needs other tools: make test-tools"]
-fn the_setting_chooses_the_members_of_a_workflow() {
+fn a_project_without_its_settings_fails_with_the_step_to_take() {
     let project = Project::new("shop");
-    assert_eq!(build(&project), (vec![], true));
-    project.write(&class(ADDITIONS));
+    let assert_refused = |part: &str| {
+        let (remarks, has_passed) = build(&project);
+        assert!(!has_passed && matches!(&remarks[..], [one] if one.contains(part)), "{remarks:?}");
+    };
+    project.edit("package.json", &format!("{SETTING}, "), "");
     assert_eq!(build(&project), (vec![], true));
     stdout_of(Command::new("node_modules/.bin/tsc").current_dir(&project.folder));
 
-    project.edit("package.json", SETTING, r#""workflows": "2""#);
-    let wrong =
-        r#"package.json: error: raftkv.workflows is "2": write 2, or 1 for the earlier rules"#;
-    assert_eq!(build(&project), (vec![wrong.to_owned()], false));
+    project.write(&format!("{HEAD} static async a(wf: Workflow) {{ await wf.sleep(1); }} }}"));
+    assert_refused(r#"needs "workflows": 2 under "raftkv""#);
+    project.npm("pkg set raftkv.workflows=1 --json");
+    assert_refused("Code for the first rules");
+    project.npm("pkg set raftkv.workflows=2");
+    assert_refused(r#"raftkv.workflows is "2": write 2"#);
 
-    project.edit("package.json", r#""workflows": "2""#, r#""workflows": 1"#);
-    project.assert_mistakes(HEAD, ADDITIONS);
-    project.write(&class(&[(
-        "static async a(wf: Workflow) { await wf.sleep(1).catch(() => 1); }",
-        "",
-    )]));
-    assert_eq!(build(&project), (vec![], true));
-
-    project.edit("package.json", r#""workflows": 1,"#, "");
-    let (remarks, has_passed) = build(&project);
-    assert!(has_passed && matches!(&remarks[..], [one] if one.contains(SETTING)), "{remarks:?}");
+    project.npm("pkg set raftkv.workflows=2 raftkv.strict=false --json");
+    assert_refused(r#"needs "raftkv": { "strict": true }"#);
+    project.npm("pkg delete raftkv");
+    assert_refused("Code that was not strict");
 }
 
 #[test]
@@ -135,14 +146,6 @@ fn the_build_names_code_that_would_lose_a_signal_or_a_cancellation() {
     let project = Project::new("shop");
     project.assert_mistakes(HEAD, RACES);
     project.assert_mistakes(HEAD, &[&RACES[..1], MISTAKES].concat());
-
-    project.edit("package.json", SETTING, r#""workflows": 1"#);
-    project.write(&class(RACES));
-    let (remarks, has_passed) = build(&project);
-    assert!(has_passed && remarks.len() == RACES.len(), "{remarks:?}");
-    for (remark, (_, part)) in remarks.iter().zip(RACES) {
-        assert!(remark.contains(part) && remark.contains("`wf.onSignal`"), "{remark}");
-    }
 }
 
 #[test]

@@ -14,8 +14,6 @@ const TRIPS: &str = include_str!("workflows/trips.ts");
 #[ignore = "needs other tools: make test-tools"]
 fn workflows_run_in_the_kit_and_on_a_node() {
     let project = Project::new("trips");
-    // These tests are those of the first rules. `patterns` has those of the second.
-    project.edit("package.json", r#""workflows": 2, "#, "");
     project.write(TRIPS);
     stdout_of(&mut project.tool("build"));
     let write = |file: &str, text: &str| fs::write(project.folder.join(file), text).unwrap();
@@ -44,11 +42,11 @@ fn on_a_node(project: &Project) {
         wait_for(name, Duration::from_secs(60), || {
             let state = run(&format!("--keyspace trips object call a progress run={name}"));
             Some(serde_json::from_str::<Value>(&state).unwrap())
-                .filter(|run| run["status"] != "running")
+                .filter(|run| run["status"] != "running" || !run["error"].is_null())
         })
     };
     assert_eq!(ended("answers")["result"], json!([0, true, 1, 1, [49], 200]));
-    assert_eq!(ended("out")["error"]["name"], "range_error");
+    assert_eq!(ended("out")["error"]["name"], "held");
 }
 
 const OF_TYPES: &[(&str, &str)] = &[

@@ -29,7 +29,7 @@ fn only_operators_see_the_text_of_a_fault() {
     };
     let seen = wait_for("three errors", PATIENCE, || {
         Some(visit("GET", "/objects/a/errors").text())
-            .filter(|it| it.matches("internal: ").count() == 3)
+            .filter(|it| it.contains("internal: ") && it.matches("held: ").count() == 2)
     });
     assert!(!seen.contains("SECRET"), "{seen}");
     for words in

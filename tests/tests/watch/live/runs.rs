@@ -75,11 +75,26 @@ async fn runs_are_listed_in_order_awaited_and_cancelled() {
     assert_eq!(run(&node, "workflow list --status done", 0).text().lines().count(), 2);
 
     call("a", "begin", "held").await;
-    assert!(run(&node, "workflow cancel a held", 3).stderr.contains("cancel it with force"));
+    run(&node, "workflow cancel a held", 0);
+    wait_for("the hold", PATIENCE, || {
+        (listed(&node, "status=held") == [["a", "held"]]).then_some(())
+    });
     run(&node, "workflow cancel a held --force", 0);
     call("b", "nap", "tired").await;
     let warns = |words| run(&node, words, 0).stderr.contains("a fault");
     wait_for("the warning", PATIENCE, || warns("workflow show b tired").then_some(()));
     assert_eq!(listed(&node, "status=held"), [["b", "tired"]]);
     assert!(!warns("workflow show a r2"));
+}
+
+#[test]
+#[ignore = "needs a compiler for wasm32: make test runs it if there is one"]
+fn a_turn_that_is_too_much_for_its_callback_is_no_failure() {
+    let node = boards().start();
+    run(&node, "object call a Job.toil name=hard", 0);
+    assert_eq!(
+        run(&node, "--output json workflow wait a hard --within 1m", 0).json()[0]["status"],
+        "done"
+    );
+    assert_eq!(run(&node, "plugin logs --failures", 0).text(), "");
 }

@@ -72,7 +72,7 @@ const explained =
   (keyspace: string) =>
   (error: Error): never => {
     if (!(error instanceof ApiError) || error.pluginCode !== UNKNOWN_REQUEST) throw error;
-    const command = `raft-kv-client plugin activate queue 0.1.5 --keyspace ${keyspace}`;
+    const command = `raft-kv-client plugin activate queue 0.1.6 --keyspace ${keyspace}`;
     throw new Error(`this version of the plugin lists no queues or messages: upgrade it with \`${command}\``);
   };
 

@@ -132,10 +132,10 @@ export function RunDetails({ keyspace, id }: Props) {
               </>
             }
             actions={
-              run.status === "running" && (
+              ["running", "failed"].includes(run.status) && (
                 <div class="row inline">
-                  {isHeld(run) && retry}
-                  {cancel}
+                  {(isHeld(run) || run.status === "failed") && retry}
+                  {run.status === "running" && cancel}
                 </div>
               )
             }

@@ -8,7 +8,7 @@ pub(super) enum Carrier {
     /// Fields, tables, timers, delayed messages and callbacks, which the steps convert; and indexes, which
     /// they have rebuilt.
     Rows,
-    /// Journals with their signals. The steps convert them, and the check replays them.
+    /// Journals with their signals and their children's results. The steps convert them, and the check replays them.
     Runs,
     /// Their receiver converts them, or holds those of a layout that it lacks.
     Messages,
@@ -16,7 +16,7 @@ pub(super) enum Carrier {
     DeadLetters,
     /// The writes and messages of prepared transactions.
     Locks,
-    /// Results that are recorded for retries, callbacks and runs, and events. No step converts them: the
+    /// Methods' results that are recorded for retries, callbacks and runs, and events. No step converts them: the
     /// comparison of the interfaces names a changed type, and undeclared numbers in a handler's result.
     Answers,
 }

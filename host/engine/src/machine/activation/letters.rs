@@ -55,17 +55,24 @@ impl LetterChecker<'_> {
             }
             false => ("messages under way", Letter::decode(row).ok()),
         };
-        if let Some(Letter { to, payload, from, key, .. }) = letter
-            && to.scope() == Scope::Own
-            // The SDK's own, between a run and its child.
-            && !payload.starts_with(b"$")
-            && self.known.is_none_or(|known| known.refused_message(&payload).is_none())
+        let Some(Letter { payload, from, key, .. }) =
+            letter.filter(|it| it.to.scope() == Scope::Own)
+        else {
+            return Ok(());
+        };
+        let example = || format!("from \"{}\" to \"{}\"", excerpt(&from, 0), excerpt(&key, 0));
+        // The SDK's own, between a run and its child.
+        if payload.starts_with(b"$") {
+            let refuses = |version: &Interface| version.refuses_result(&payload);
+            if refuses(self.new) && !self.known.is_some_and(refuses) {
+                let line = format!("{noun} would fail to give a child's result to its parent");
+                found.count(FindingKind::Message, &line, example);
+            }
+        } else if self.known.is_none_or(|known| known.refused_message(&payload).is_none())
             && let Some((kind, problem)) = self.problem(&payload)?
         {
             let method = payload.split(|byte| *byte == b' ').next().unwrap_or_default();
-            found.count(kind, &format!("{noun} would {problem} {}", excerpt(method, 0)), || {
-                format!("from \"{}\" to \"{}\"", excerpt(&from, 0), excerpt(&key, 0))
-            });
+            found.count(kind, &format!("{noun} would {problem} {}", excerpt(method, 0)), example);
         }
         Ok(())
     }

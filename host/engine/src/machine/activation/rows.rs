@@ -239,6 +239,11 @@ impl RowChecker<'_> {
     fn check_types(&mut self, before: &Page, after: &Page) {
         let Some((running, next)) = self.interfaces else { return };
         let stays = self.switch.stays();
+        let moves_names = |old: &&Interface| {
+            next.stored_as(old.added_name()).is_some_and(|new| old.moves_stored_names(new))
+        };
+        let renumbered =
+            Vec::from_iter(running.types().filter(moves_names).map(Interface::added_name));
         for (key, value) in after {
             let Some(row) = ObjectRow::of(key) else { continue };
             let (old, label) =
@@ -263,6 +268,9 @@ impl RowChecker<'_> {
             };
             if let Some((old, value)) = old.zip(known).filter(|_| !misfits.is_empty()) {
                 misfits = &misfits - &old.misfits(row.holder, value);
+            }
+            if let Some((old, known)) = old.zip(known).filter(|_| renumbered.contains(&row.added)) {
+                misfits.extend(old.misread_in(new, row.holder, [known, value]));
             }
             let kind = match row.holder {
                 Holder::Timer => Timer,

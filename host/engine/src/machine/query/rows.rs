@@ -5,7 +5,10 @@ use std::{ops::ControlFlow, sync::Arc};
 use prost::Message;
 use raft_kv_sandbox::PluginModule;
 use raft_kv_storage::{ApplyState, OwnedSnapshot, ReadView, ShardDescriptor, Slot};
-use raft_kv_topology::rows::{Digest, ROW_OVERHEAD, push_row};
+use raft_kv_topology::{
+    mail::OUTBOX,
+    rows::{Digest, ROW_OVERHEAD, push_row},
+};
 
 use super::{QueryError, ShardReader};
 use crate::machine::{contents, sessions::row::saved::SavedShard};
@@ -212,7 +215,8 @@ impl ShardRows {
             RowKind::Outcomes if !*with_outcomes => {}
             RowKind::Outcomes => SavedShard { view, shard, time_ms }.scan(slot, from, &mut take)?,
             RowKind::Plugin => snapshot.scan_uncached(slot, from, &mut take)?,
-            RowKind::Mail => view.scan_mail(slot, from, None, &mut take)?,
+            // The rows of first attempts, which follow the outbox, do not hold after a restore.
+            RowKind::Mail => view.scan_mail(slot, from, Some(OUTBOX[1]), &mut take)?,
         }
         Ok(next)
     }

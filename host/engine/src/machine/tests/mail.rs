@@ -5,7 +5,8 @@ use raft_kv_golden::check_stored;
 use raft_kv_topology::{
     KeyspaceId,
     mail::{
-        Channel, Deliver, Letter, Mend, MendAction, Order, Outcome, Receipt, Settle, letter_key,
+        Channel, Deliver, FirstAttempt, Letter, Mend, MendAction, NoteAttempt, Order, Outcome,
+        Receipt, Settle, first_attempt_key, letter_key,
     },
     rows::push_row,
     slot_of,
@@ -54,6 +55,34 @@ fn letters_from_before_and_after_a_restore_are_read_apart() {
     };
     assert_eq!(read(1), (sent[..2].to_vec(), 3));
     assert_eq!(read(3), (sent[2..].to_vec(), 4));
+}
+
+#[test]
+fn the_first_attempt_of_a_call_is_noted_once_and_ends_with_its_letter() {
+    let ((fixture, sent), slot) = (after_sending(&[">00+1"]), slot_of(b"a", 10));
+    let (mut call, mut writes) = (sent[0].clone(), WriteSet::new());
+    (call.to.scope, call.to.name) = (2, "api".into());
+    writes.put_mail_row(slot, &letter_key(&call.channel(), call.number), &call.encode_to_vec());
+    fixture.machine.storage().write(writes).unwrap();
+    let note = |time_ms| Order::NoteAttempt(NoteAttempt::of(&call, 1, time_ms));
+    let end = Order::Mend(Mend::of(&call, MendAction::DropWaiting));
+    let sent_ms = Some(call.sent_ms);
+    // The earliest time in the generation of the orders, and in a later one.
+    let steps = [
+        (note(None), [None, sent_ms]),
+        (note(Some(500)), [Some(500); 2]),
+        (note(None), [Some(500); 2]),
+        (note(Some(900)), [Some(500); 2]),
+        (end, [sent_ms; 2]),
+        (note(None), [sent_ms; 2]),
+    ];
+    for (index, (order, expected)) in (8..).zip(steps) {
+        fixture.apply(vec![entry(index, 3, vec![at("a", order)])]);
+        let reader = fixture.machine.reader(GROUP, Freshness::Latest).unwrap();
+        let row = reader.mail_row(slot, &first_attempt_key(call.number)).unwrap();
+        let earliest = [1, 2].map(|generation| FirstAttempt::earliest_ms(row, &call, generation));
+        assert_eq!(earliest, expected, "entry {index}");
+    }
 }
 
 #[test]

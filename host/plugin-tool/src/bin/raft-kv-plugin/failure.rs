@@ -39,9 +39,10 @@ impl From<HostError> for Failure {
 impl From<BuildError> for Failure {
     fn from(error: BuildError) -> Self {
         match error {
-            BuildError::Failed | BuildError::TestsFail | BuildError::Script(_) => {
-                Failure::Plugin(error.to_string())
-            }
+            BuildError::Failed
+            | BuildError::Slips(_)
+            | BuildError::TestsFail
+            | BuildError::Script(_) => Failure::Plugin(error.to_string()),
             BuildError::NoToolchain
             | BuildError::NoNode(_)
             | BuildError::Sandbox(_)

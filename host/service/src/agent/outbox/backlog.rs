@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use prost::Message;
-use raft_kv_proto::v1::{BacklogOrder, BacklogsResponse, KeyspaceBacklog};
+use raft_kv_proto::v1::{BacklogOrder, BacklogsResponse, FailedRuns, KeyspaceBacklog};
 use raft_kv_topology::{KeyspaceId, meta::Grantee};
 
 use super::{HeldRuns, OutboxFront};
@@ -43,6 +43,10 @@ struct ShardBacklog {
     troubles: Vec<String>,
     #[prost(uint64, tag = "7")]
     held_runs: u64,
+    #[prost(uint64, tag = "8")]
+    failed_runs: u64,
+    #[prost(uint64, tag = "9")]
+    ended_runs: u64,
 }
 
 impl OutboxFront {
@@ -54,6 +58,12 @@ impl OutboxFront {
         // An old and a new leader may both report a shard.
         let shards = nodes.values().flat_map(|node| &node.shards);
         let shards = BTreeMap::from_iter(shards.map(|shard| (shard.group, shard)));
+        let mut runs = BTreeMap::<u64, FailedRuns>::new();
+        for shard in shards.values() {
+            let total = runs.entry(shard.keyspace).or_default();
+            total.failed += shard.failed_runs;
+            total.ended += shard.ended_runs;
+        }
         let mut totals = totals(shards.into_values());
         for space in self.routing.table().keyspaces() {
             let mut total = totals.remove(&space.keyspace.id).unwrap_or_default();
@@ -64,8 +74,13 @@ impl OutboxFront {
                 total.keyspace = space.name.to_string();
                 response.keyspaces.push(total);
             }
+            if let Some(mut runs) = runs.remove(&space.keyspace.id.0).filter(|it| it.failed > 0) {
+                runs.keyspace = space.name.to_string();
+                response.failed_runs.push(runs);
+            }
         }
         response.keyspaces.sort_by(|one, other| one.keyspace.cmp(&other.keyspace));
+        response.failed_runs.sort_by(|one, other| one.keyspace.cmp(&other.keyspace));
         response
     }
 }
@@ -73,7 +88,7 @@ impl OutboxFront {
 part! {
     /// The totals of the shards that this node leads.
     pub(crate) struct Backlogs {
-        uses raft, meta, routing, endpoints, couriers;
+        uses raft, machine, meta, routing, endpoints, couriers;
         takes held_runs: Arc<HeldRuns>;
     }
 }
@@ -106,7 +121,7 @@ impl Backlogs {
                 dead: backlog.dead,
                 oldest_age_ms: backlog.oldest_ms.map_or(0, age_ms),
                 troubles: backlog.troubles.into_iter().take(MAX_WARNINGS + 1).collect(),
-                held_runs: 0,
+                ..ShardBacklog::default()
             })
         });
         let mut shards = BTreeMap::from_iter(shards.map(|shard| (shard.group, shard)));
@@ -115,6 +130,8 @@ impl Backlogs {
             let Some(route) = table.group(group) else { continue };
             let shard = shards.entry(group.0).or_default();
             (shard.group, shard.keyspace, shard.held_runs) = (group.0, route.keyspace.0, held_runs);
+            let runs = self.machine.shard(group).map(|shard| shard.tally().failed_runs());
+            (shard.failed_runs, shard.ended_runs) = runs.unwrap_or_default();
         }
         shards.into_values().collect()
     }

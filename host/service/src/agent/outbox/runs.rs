@@ -156,7 +156,8 @@ impl RunFront {
         Ok(())
     }
 
-    /// Lets a run try again now, and runs the failed callbacks of its steps. False if it has ended.
+    /// Lets a run try again now or resumes a failed one, and runs the failed callbacks of its steps. False if it is
+    /// done or cancelled.
     ///
     /// # Errors
     /// It fails for the same reasons as a cancellation. It succeeds even if the run is held again.
@@ -200,13 +201,13 @@ impl RunFront {
             runs.truncate(RETRIED_RUNS);
             response.cursor = cursor_after(options.keyspace, &runs[RETRIED_RUNS - 1]);
         }
+        // It may have ended since it was listed.
+        let is_over = |name: &str| matches!(name, "unknown_run" | "cannot_resume");
         let retry = |run: WorkflowRun| async move {
             let mut id = RunId::default();
             (id.object_type, id.key, id.name) = (run.object_type, run.key, run.name);
             match self.retry_run(&id, options).await {
-                Err(error) if error.object_error().is_some_and(|it| it.name == "unknown_run") => {
-                    Ok(false)
-                }
+                Err(error) if error.object_error().is_some_and(|it| is_over(it.name)) => Ok(false),
                 result => result,
             }
         };

@@ -15,6 +15,7 @@ pub struct Letter {
     pub payload: Vec<u8>,
     pub from: Vec<u8>,
     pub token: Vec<u8>,
+    pub cause: Vec<u8>,
 }
 
 impl Letter {
@@ -40,6 +41,11 @@ pub struct Shard {
 impl Shard {
     pub fn new(fuel: u64) -> Self {
         Shard { fuel, time_ms: 1, ..Shard::default() }
+    }
+
+    /// A copy that goes on later, with other entropy.
+    pub fn restored(&self, later_ms: u64) -> Self {
+        Shard { time_ms: self.time_ms + later_ms, index: self.index + (1 << 32), ..self.clone() }
     }
 
     fn run(
@@ -68,7 +74,8 @@ impl Shard {
         let len = (letter.token.len() as u32).to_le_bytes();
         let origin = [&[3, kind], &code.to_le_bytes()[..], &len, &letter.token, &data].concat();
         let news = self.run(&letter.from, Some(origin), b"").unwrap();
-        assert_eq!(String::from_utf8_lossy(&news), "");
+        let is_step = String::from_utf8_lossy(&letter.token).contains("/w");
+        assert_eq!(String::from_utf8_lossy(&news), if is_step { "" } else { "null" });
     }
 
     pub fn wake(&mut self) {
@@ -145,10 +152,10 @@ impl Host for Shard {
         self.wake_ms = Some(self.wake_ms.map_or(time_ms, |earlier| earlier.min(time_ms)));
     }
 
-    fn send_message(&mut self, message: &Message<'_>) -> u32 {
+    fn send_message_for(&mut self, cause: &[u8], message: &Message<'_>) -> u32 {
         let [key, payload, from, token] =
             [message.key, message.payload, message.from, message.token].map(Vec::from);
-        self.sent.push(Letter { key, payload, from, token });
+        self.sent.push(Letter { key, payload, from, token, cause: cause.into() });
         0
     }
 

@@ -9,6 +9,7 @@ use super::plan::{Member, Plan};
 use super::text::{is_uuid, plain_len, strip};
 use super::{MAX_DEPTH, MAX_SAFE_INTEGER, TIMES_MS, parse, time};
 use crate::js::{Atom, Js};
+use crate::unknown::MAY_HAVE_DROPPED;
 
 /// JavaScript writes no longer number, and parsers may round longer ones differently.
 const MAX_NUMBER_BYTES: usize = 25;
@@ -115,6 +116,7 @@ impl<'a> Reader<'a> {
             (Plan::Checked { read, .. }, _) => {
                 let json = Js::string(self.parsed::<&RawValue>()?.get());
                 let value = read.call(&[json, Js::boolean(self.loss == Loss::Allowed)]).ok()?;
+                MAY_HAVE_DROPPED.set(true);
                 note_all(&mut self.marks, &value);
                 (!value.is_undefined()).then_some(value)
             }
@@ -314,6 +316,7 @@ impl<'a> Reader<'a> {
                 if self.loss == Loss::Refused || all.iter().any(|member| member.name == name) {
                     return None;
                 }
+                MAY_HAVE_DROPPED.set(true);
                 self.parsed::<&RawValue>()?;
             }
             if !self.has_next(false, b'}')? {

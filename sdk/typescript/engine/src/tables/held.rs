@@ -25,8 +25,6 @@ pub struct Row {
     key_len: usize,
     pub value: Js,
     marks: Marks,
-    /// Another copy of the row, in a project that is not strict.
-    earlier: Option<usize>,
 }
 
 impl Row {
@@ -35,7 +33,7 @@ impl Row {
         let mut stored = Vec::with_capacity(key.len() + json.len());
         append(&mut stored, key);
         append(&mut stored, json);
-        Self { stored, key_len: key.len(), value, marks, earlier: None }
+        Self { stored, key_len: key.len(), value, marks }
     }
 
     pub fn key(&self) -> &[u8] {
@@ -50,7 +48,7 @@ impl Row {
 #[derive(Default)]
 pub struct Held {
     rows: Vec<Option<Row>>,
-    /// The place of each key's last copy among the first `indexed` rows.
+    /// The place of each key among the first `indexed` rows.
     places: HashMap<Vec<u8>, usize, BuildHasherDefault<DefaultHasher>>,
     indexed: usize,
     /// The scan that has added all other rows. It meets no key twice, so it need not find them.
@@ -59,9 +57,9 @@ pub struct Held {
 
 impl Held {
     fn index(&mut self) {
-        for (place, row) in (self.indexed..).zip(&mut self.rows[self.indexed..]) {
-            let row = row.as_mut().expect("only indexed rows are removed");
-            row.earlier = self.places.insert(row.key().to_vec(), place);
+        for (place, row) in (self.indexed..).zip(&self.rows[self.indexed..]) {
+            let row = row.as_ref().expect("only indexed rows are removed");
+            self.places.insert(row.key().to_vec(), place);
         }
         self.indexed = self.rows.len();
     }
@@ -80,14 +78,11 @@ impl Held {
         self.rows.push(Some(row));
     }
 
-    /// Forgets all copies of a row, and holds the new one.
+    /// Forgets a row, and holds the new one.
     pub fn replace(&mut self, key: &[u8], row: Option<Row>) {
         self.index();
-        if let Some(&last) = self.places.get(key) {
-            let mut forgotten = std::mem::replace(&mut self.rows[last], row);
-            while let Some(earlier) = forgotten.and_then(|row| row.earlier) {
-                forgotten = self.rows[earlier].take();
-            }
+        if let Some(&place) = self.places.get(key) {
+            self.rows[place] = row;
         } else if let Some(row) = row {
             self.add(row, None);
         }

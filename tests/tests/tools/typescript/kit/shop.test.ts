@@ -25,7 +25,7 @@ test("calls have types, errors, a caller and a configuration", async () => {
   await assert.rejects(shops.setConfig("gold"), { name: "SwitchError" });
   assert.equal(await shop.who(), "a undefined usd");
   assert.equal(await (await testObjects<Shop>(SHOP)).state("a"), undefined);
-  await assert.rejects(shops.at("").who(), /must not be empty/);
+  await assert.rejects(shops.at("").who(), { code: "invalid_argument", status: 400 });
   await assert.rejects(shops.runFor(-1), RangeError);
   await assert.rejects(shops.rollback(), /no previous version/);
   await assert.rejects(testObjects("tests/none.ts"), /none.ts: No such file/);
@@ -59,7 +59,8 @@ test("a growing call gets a warning before it runs out of fuel", async () => {
     const grow = async (): Promise<void> => {
       for (;;) await shops.at("a")[method](Math.round(100 * 1.5 ** calls++));
     };
-    await assert.rejects(grow, { code: "out_of_fuel", message: new RegExp(`method ${method}: .* --fuel 20000000`) });
+    const message = new RegExp(`method ${method}: .* --fuel 20000000`);
+    await assert.rejects(grow, { code: "plugin_error", fault: "out_of_fuel", message });
     const warnings = shops.warnings();
     assert.ok(warnings.length <= 2 && warnings[0]?.includes(`${method} used more than half`), warnings.join());
     assert.equal(shops.logs().filter(({ text }) => text === "thinking").length, calls);

@@ -46,7 +46,7 @@ test("a transaction keeps the state, messages and timers of all its calls or of 
   await probes.runFor(minutes(5));
   assert.deepEqual([await probes.state("a"), await probes.state("c"), probes.outbox()], [undefined, undefined, []]);
   assert.deepEqual(await run("nothing"), [null, notes.caught, null, null, "//", null]);
-  await probes.runFor(minutes(5));
+  await probes.runFor(minutes(5), { deliver: false });
   assert.equal(probes.outbox().length, 2);
 });
 
@@ -94,14 +94,13 @@ test("a message waits for its time and for its destination", async () => {
   probes.onKeyspace("other", () => Promise.reject(new CallError("gone", 404, "it has left")));
   await probes.at("a").run("json");
   await probes.runFor(minutes(1));
-  await probes.deliver();
   probes.dropMessages();
   await probes.deliver();
   assert.equal(await probes.at("a").noted(), "404 gone,/a,unknown");
 });
 
 test("a 4xx is no refusal while another attempt may have had an effect", async () => {
-  const cases = { "500 400": "unknown", "503 400": "refused 400", "500 402": "refused 402", "409 200": "done 200" };
+  const cases = { "500 400": "unknown", "429 400": "refused 400", "500 402": "refused 402", "409 200": "done 200" };
   for (const [statuses, expected] of Object.entries(cases)) {
     const probes = await after("json");
     for (const status of statuses.split(" ").map(Number)) {
@@ -124,7 +123,7 @@ test("a deletion cancels callbacks and delayed messages", async () => {
   const probes = await after("dates", "later");
   assert.equal((await probes.state("a"))?.callbacks?.length, 1);
   await probes.at("a").run("close");
-  await probes.runFor(minutes(5));
+  await probes.runFor(minutes(5), { deliver: false });
   assert.equal(await probes.deliver(), 2);
   assert.deepEqual([await probes.state("a"), probes.deadLetters()], [undefined, []]);
 });

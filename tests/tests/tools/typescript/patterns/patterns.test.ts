@@ -180,7 +180,7 @@ test("a cancelled order is not shipped, although it has caught a refusal before"
 
 test("a cancellation stops the retries of a request, and not those of the clean-up", async () => {
   const { object, requests, answers, pass, finish } = await open("Job");
-  answers["POST /work"] = answers["DELETE /machine"] = () => ({ status: 503 });
+  answers["POST /work"] = answers["DELETE /machine"] = () => ({ status: 429 });
   await object.begin("block");
   await pass(minutes(1));
   requests.length = 0;
@@ -192,7 +192,7 @@ test("a cancellation stops the retries of a request, and not those of the clean-
 
 test("a call is not sent after its deadline", async () => {
   const { objects, object, requests, answers, pass, finish } = await open("Booking");
-  answers["POST /charge"] = () => ({ status: 503 });
+  answers["POST /charge"] = () => ({ status: 429 });
   await object.book();
   await pass(minutes(2), 3);
   delete answers["POST /charge"];

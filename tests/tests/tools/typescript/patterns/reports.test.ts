@@ -119,7 +119,7 @@ test("an instance that is dropped runs no finally, and its replay logs nothing",
 // inngest/inngest-js#1295
 test("a race has the same winner in a replay", async () => {
   const { objects, object, requests, answers, pass, finish } = await open();
-  answers["POST /slow"] = () => ({ status: 503 });
+  answers["POST /slow"] = () => ({ status: 429 });
   await object.begin("winner");
   await pass(seconds(1));
   delete answers["POST /slow"];

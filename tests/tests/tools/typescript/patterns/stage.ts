@@ -17,13 +17,6 @@ export async function stage<T>(module: string, type: string, answers: Record<str
     requests,
     answers,
     finish: () => objects.finish("a", "run"),
-    /** Lets time pass in equal parts, and delivers before and after each. */
-    pass: async (milliseconds: number, times = 1) => {
-      await objects.deliver();
-      for (let part = 0; part < times; part++) {
-        await objects.runFor(milliseconds);
-        await objects.deliver();
-      }
-    },
+    pass: (milliseconds: number, times = 1) => objects.runFor(milliseconds * times),
   };
 }

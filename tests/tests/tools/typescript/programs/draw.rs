@@ -93,7 +93,9 @@ impl Drawing<'_> {
             kinds.extend(["signal", "signal", "until"]);
         }
         if place.depth < MAX_DEPTH && self.operations < MAX_OPERATIONS {
-            kinds.extend(["all", "race", "catch", "catch", "finally", "finally", "shield"]);
+            kinds.extend([
+                "all", "settled", "race", "catch", "catch", "finally", "finally", "shield",
+            ]);
             kinds.extend(place.has_signals.then_some("race_signal"));
             kinds.extend((!self.has_last_child).then_some("child"));
         }
@@ -105,7 +107,7 @@ impl Drawing<'_> {
         let mut operation = self.bare(kind);
         let inner = Place { depth: place.depth + 1, ..place };
         let (count, inner) = match kind {
-            "all" => (self.rng.random_range(2..4), Place { is_branch: true, ..inner }),
+            "all" | "settled" => (self.rng.random_range(2..4), Place { is_branch: true, ..inner }),
             "race" => (2, Place { is_branch: true, has_signals: false, ..inner }),
             "race_signal" => (1, Place { is_branch: true, has_signals: false, ..inner }),
             "child" => (1, Place { is_branch: false, has_signals: false, ..inner }),

@@ -1,6 +1,6 @@
 // Runs the programs that `draw.rs` makes.
 
-import { Cancelled, Conflict, type Cx, type Int, StepRefused, type Workflow, days, minutes } from "raftkv-plugin";
+import { Conflict, type Cx, type Int, StepRefused, type Workflow, days, minutes } from "raftkv-plugin";
 
 interface Operation {
   kind: string;
@@ -27,9 +27,9 @@ async function inTurn(operations: Operation[] | undefined, line: Line, perform: 
 class Interpreter {
   readonly trace: string[] = [];
   private readonly branches: Promise<void>[] = [];
+  private readonly losers: (() => Promise<void>)[] = [];
   private heard = 0;
   private shields = 0;
-  private hasCaughtCancellation = false;
 
   constructor(private readonly wf: Workflow) {}
 
@@ -51,8 +51,14 @@ class Interpreter {
         const holds = await wf.until(() => this.heard > before, operation.amount ? options.timeout : undefined);
         return void this.trace.push(`until ${holds}`);
       }
-      case "race_signal":
-        return this.took(await Promise.race([wf.signal<Int>("value"), ...this.beginRace(operation)]));
+      case "race_signal": {
+        const signal = wf.signal<Int>("value");
+        const branches = this.beginRace(operation);
+        const value = await Promise.race([signal, ...branches]);
+        // The build has to see that the losers are awaited.
+        this.losers.push(async () => void (await Promise.allSettled(branches)));
+        return this.took(value);
+      }
       default:
         return this.perform(operation, line, (one, on) => this.anything(one, on));
     }
@@ -61,6 +67,7 @@ class Interpreter {
   /** Waits for the branches that lost, which may begin further ones. */
   async settle(): Promise<void> {
     while (this.branches.length > 0) await Promise.allSettled(this.branches.splice(0));
+    for (const settle of this.losers.splice(0)) await settle();
   }
 
   async drain(): Promise<void> {
@@ -82,6 +89,7 @@ class Interpreter {
     else if (kind === "request") await this.step(`${amount ? "refused" : "request"}-${id}`, "branch");
     else if (kind === "sleep") await wf.sleep(due(operation));
     else if (kind === "all") await Promise.all(this.begin(operation, inner));
+    else if (kind === "settled") await Promise.allSettled(this.begin(operation, inner));
     else if (kind === "race") await Promise.race(this.beginRace(operation));
     else if (kind === "child") await wf.child(`child-${id}`, Program.run, parts[0] ?? []);
     else if (kind === "shield") await wf.shield(() => this.shielded(() => inTurn(parts[0], line, inner)));
@@ -90,7 +98,6 @@ class Interpreter {
         await inTurn(parts[0], line, inner);
       } catch (error) {
         const name = error instanceof StepRefused ? error.code : (error as Error).name;
-        this.hasCaughtCancellation ||= error instanceof Cancelled || name === "cancelled";
         trace.push(`caught ${name}`);
         await this.shielded(() => inTurn(parts[1], line, inner));
       }
@@ -112,7 +119,7 @@ class Interpreter {
   private async step(name: string, line: Line): Promise<void> {
     const { wf } = this;
     if (line === "branch") return void (await wf.http("api", { deadline: days(1000) }).post(`/${wf.key}/${name}`));
-    const mayGoOn = wf.name !== "run" || this.shields > 0 || this.hasCaughtCancellation;
+    const mayGoOn = wf.name !== "run" || this.shields > 0;
     const wasCancelled = await wf.to(Program, wf.key).note(wf.name, name);
     if (wasCancelled && !mayGoOn) this.trace.push(`ignored a cancellation at ${name}`);
   }

@@ -5,7 +5,7 @@ import { testObjects } from "raftkv-plugin/testing";
 import type Probe from "../src/index.js";
 
 test("a request gives up as on a node", async () => {
-  for (const [status, kind] of [[503, "refused"] as const, [500, "unknown"] as const]) {
+  for (const [status, kind] of [[429, "refused"] as const, [500, "unknown"] as const]) {
     const [probes, keys] = [await testObjects<Probe>(), [] as unknown[]];
     probes.onHttp("api", ({ path, headers }) => {
       if (path.endsWith("callback")) keys.push(headers["idempotency-key"]);

@@ -36,9 +36,42 @@ for (const how of ["bug before catch", "bug before finally", "bug in a line"]) {
   });
 }
 
+for (const shape of ["rethrow", "swallow", "callback", "settled"]) {
+  test(`no slip of any class undoes a step: ${shape}`, async () => {
+    const jobs = await testObjects<Job>("target/jobs.wasm");
+    const causes = { range: /RangeError/, syntax: /SyntaxError/, library: /no decimal/, schema: /no id/ };
+    const ofSteps = { method: /a schema has rejected a value: no id/, path: /cannot be sent/, header: /cannot be sent/ };
+    for (const [slip, cause] of Object.entries({ ...causes, ...ofSteps, ...(shape === "rethrow" && { own: /late/ }) })) {
+      await jobs.at(slip).slip(slip, shape);
+      await assert.rejects(jobs.deliver(), cause);
+      await jobs.deliver();
+      assert.deepEqual(await jobs.at(slip).noted(), ["work"], slip);
+    }
+  });
+}
+
+test("a handler gets the exceptions that it expects, and an ended run's name can be freed", async () => {
+  const jobs = await testObjects<Job>("target/jobs.wasm");
+  for (const [slip, shape] of [["syntax", "tested"], ["range", "close"], ["own", "swallow"], ["own", "callback"]] as const) {
+    await jobs.at("a").slip(slip, shape);
+    await assert.rejects(jobs.at("a").slip(slip, shape), { code: "run_exists" });
+    assert.equal((await jobs.finish("a", "run")).status, "done");
+  }
+  assert.equal((await jobs.at("a").noted()).join(" "), "work undo undo work undo work undo");
+  await assert.rejects(jobs.at("a").validate(), { code: "invalid", message: "no id" });
+});
+
 test("a TypeError that the workflow handles does not hold it", async () => {
   const { jobs } = await begin("handled");
   assert.equal((await jobs.finish("a", "run")).result, "handled");
+});
+
+test("a question's run has the answer of a running one", async () => {
+  const { jobs, job } = await begin("asked");
+  await job.ask("q1");
+  await jobs.deliver();
+  assert.equal((await jobs.run("a", "q1"))?.result, "asked");
+  await assert.rejects(job.ask("q1"), { code: "run_exists" });
 });
 
 test("shields add no microtask", async () => {

@@ -7,6 +7,14 @@ async function isPaid(wf: Workflow): Promise<boolean> {
   return (await wf.signal<boolean>("paid", { timeout: 1 })) ?? false;
 }
 
+/** Each fails as a library does, with an exception that the author has not made. */
+const SLIPS: Record<string, () => unknown> = {
+  range: () => (1).toFixed(101),
+  syntax: () => JSON.parse("{") as unknown,
+  library: () => rethrow(Error("no decimal")),
+  schema: () => rethrow(Object.assign(Error("no id"), { issues: [{ message: "no id" }] })),
+};
+
 function rethrow(error: unknown): never {
   throw error;
 }
@@ -32,6 +40,30 @@ export default class Job {
 
   note(cx: Cx, note: string): void {
     this.notes.push(note);
+  }
+
+  /** Begins again if its run has ended. */
+  slip(cx: Cx, slip: string, shape: string): void {
+    cx.forget("run");
+    cx.start("run", Job.slipping, slip, shape);
+  }
+
+  validate(cx: Cx): void {
+    SLIPS["schema"]?.();
+  }
+
+  ask(cx: Cx, id: string): void {
+    if (!cx.signal("run", "asked", id)) throw new Invalid("the job has ended");
+    cx.start(id, Job.question);
+  }
+
+  static async question(wf: Workflow): Promise<string | undefined> {
+    return wf.signal<string>("answer", { timeout: 60_000 });
+  }
+
+  /** @message */
+  answer(cx: Cx, id: string, stage: string): void {
+    cx.signal(id, "answer", stage);
   }
 
   noted(): string[] {
@@ -98,10 +130,52 @@ export default class Job {
           await note("other");
           throw error;
         }
+      case "asked":
+        wf.onSignal<string>("asked", (id) => wf.to(Job, wf.key).answer(id, how));
+        return wf.signal("leave");
       case "ticks":
         return Job.ticks();
       default:
         return wf.sleep(1);
+    }
+  }
+
+  static async slipping(wf: Workflow, slip: string, shape: string): Promise<unknown> {
+    const undo = (): Promise<void> => wf.to(Job, wf.key).note("undo");
+    const work = async (): Promise<void> => {
+      await wf.to(Job, wf.key).note("work");
+      if (slip === "method") await wf.to(Job, wf.key).validate();
+      if (slip === "path") await wf.http("api").get("/a b");
+      if (slip === "header") await wf.http("api").header("x-note", "\n").get("/");
+      if (slip === "own") throw new Error("late");
+      SLIPS[slip]?.();
+    };
+    if (shape === "callback") return wf.shield(() => work().catch(undo));
+    if (shape === "settled") {
+      const [{ status }] = await Promise.allSettled([work()]);
+      return status === "rejected" && undo();
+    }
+    if (shape === "tested") {
+      try {
+        return await work();
+      } catch (error) {
+        if (!(error instanceof SyntaxError)) throw error;
+        return undo();
+      }
+    }
+    if (shape === "close") {
+      try {
+        return SLIPS[slip]?.();
+      } catch {
+        return undo();
+      }
+    }
+    try {
+      return await work();
+    } catch (error) {
+      if (shape === "swallow") return undo();
+      await undo();
+      throw error;
     }
   }
 
@@ -142,7 +216,10 @@ export default class Job {
       return sum;
     };
     await Promise.race([wf.signal("leave").then(count), wf.sleep(1)]);
-    await Promise.race([wf.http("api", { deadline: 1 }).post("/"), wf.sleep(1)]);
+    await Promise.race([api.get("/"), wf.sleep(1)]);
+    const pool = [api.post("/a"), api.post("/b")];
+    await Promise.race([...pool, wf.sleep(1)]);
+    await Promise.allSettled(pool);
     await Promise.any([api.get("/a"), wf.sleep(1).then(() => api.get("/b"))]);
     const slow = api.post("/");
     if (!(await Promise.race([slow, wf.sleep(1)]))) await api.post("/still-working");

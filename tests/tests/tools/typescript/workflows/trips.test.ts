@@ -87,16 +87,20 @@ test("a rejection can be awaited later, and each kind of answer is read", async 
   assert.deepEqual(trips.logs(), []);
 });
 
-test("an uncaught error fails the run, and not the command that started it", async () => {
-  const { trips } = await begin("refusal", "stalled", "out");
-  const error = async (name: string) => (await trips.finish("a", name)).error;
-  assert.deepEqual(await error("refusal"), { name: "sold_out", message: "no trips today" });
-  assert.equal((await error("stalled"))?.name, "stalled");
-  assert.match(JSON.stringify(await error("out")), /"range_error".*index.ts:\d+: RangeError: no way out/);
-  assert.match(JSON.stringify(trips.logs()), /failed: at src\/index.ts:\d+: RangeError/);
+test("a refusal fails the run, a bug holds it, and neither fails the command that started it", async () => {
+  const { trips } = await begin("refusal");
+  assert.deepEqual((await trips.finish("a", "refusal")).error, { name: "sold_out", message: "no trips today" });
+  for (const [how, message] of [
+    ["stalled", /awaits something that is no step/],
+    ["out", /index.ts:\d+: RangeError: no way out/],
+  ] as const) {
+    const { trips, trip } = await begin(how);
+    await assert.rejects(trips.finish("a", how), { code: "held", message });
+    assert.equal((await trip.progress(how))?.status, "running");
+  }
 });
 
-test("a run outgrows its command without a shortage of fuel, and one restarts", async () => {
+test("a long run has no shortage of fuel, and one restarts", async () => {
   const { trips } = await begin("rounds", "long");
   assert.equal((await trips.finish("a", "rounds")).result, "rounds");
   assert.equal((await trips.finish("a", "long")).result, "long");

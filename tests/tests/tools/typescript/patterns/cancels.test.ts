@@ -2,9 +2,9 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import { stage } from "./stage.js";
-import type Job from "./strikes.js";
+import type Job from "./cancels.js";
 
-const open = () => stage<Job>("tests/strikes.ts", "Job", { "POST /slow": () => ({ status: 503 }) });
+const open = () => stage<Job>("tests/cancels.ts", "Job", { "POST /slow": () => ({ status: 429 }) });
 
 for (const how of ["any", "race", "void"])
   test(`a cancellation is not spent on a request that nothing awaits: ${how}`, async () => {

@@ -1,0 +1,156 @@
+//! Lets a run go on from the place at which it went wrong.
+//!
+//! **Invariant:** only a step that had no effect is taken back, and only if no step has begun since the function saw
+//! its outcome. So nothing is done twice, and no run goes on as if its clean-up had not happened.
+
+use std::cell::Cell;
+
+use serde::{Deserialize, Serialize};
+
+use super::children::Parent;
+use super::entry::Ending;
+use super::journal::{Journal, Resend, Status};
+use super::replay::Replay;
+use super::runs::{Next, on_event};
+use super::store::RunId;
+use crate::object::{Error, ErrorKind, Methods, json};
+use crate::{Context, Failure};
+
+/// The outcomes, from the first failure on, among which one command looks for steps to send again.
+const MAX_REOPENED: usize = 256;
+
+thread_local! {
+    /// That of the running plugin.
+    pub(in crate::object) static LAYOUT: Cell<u32> = const { Cell::new(1) };
+}
+
+/// What a failed run keeps in order to be resumed.
+#[derive(Deserialize, Serialize)]
+pub(super) struct Resume {
+    /// No step began after the function had seen the outcome at this position of the order.
+    from: usize,
+    /// Steps between layouts convert nothing but the result of an ended run.
+    layout: u32,
+}
+
+impl Resume {
+    pub(super) fn new(from: usize) -> Self {
+        Self { from, layout: LAYOUT.get() }
+    }
+}
+
+impl Replay {
+    /// Precedes each outcome that the function sees.
+    pub(super) fn note_failure(&mut self, ending: &Ending) {
+        if !matches!(ending, Ending::Done(_)) {
+            self.first_failure = Some((self.begun, self.resume_from()));
+        }
+    }
+
+    /// The position of the first failure since the last step began, or else the end of the order.
+    pub(super) fn resume_from(&self) -> usize {
+        let failure = self.first_failure.filter(|(begun, _)| *begun == self.begun);
+        failure.map_or(self.seen, |(_, position)| position)
+    }
+}
+
+fn refusal(run: RunId<'_>, reason: &str) -> Failure {
+    let (name, object) = (json::shown(run.name), run.object);
+    let message = format!("the run {name:?} of {object} cannot be resumed: {reason}");
+    Error::named(ErrorKind::Precondition, "cannot_resume", message).into()
+}
+
+/// Resumes a failed run for an operator.
+pub(super) fn for_operator(
+    context: &Context<'_>,
+    run: RunId<'_>,
+    journal: &mut Journal,
+) -> Result<(), Failure> {
+    if let Some(parent) = &journal.former_parent {
+        let (key, name) = (json::shown(&parent.key), json::shown(parent.run().1));
+        let reason =
+            format!("its parent has seen it fail; retry the parent, the run {name:?} of {key:?}");
+        return Err(refusal(run, &reason));
+    }
+    resume(context, run, journal)
+}
+
+/// The message `$again`, by which a resumed run resumes its failed child.
+pub(super) fn for_parent<O: Methods>(
+    context: &Context<'_>,
+    run: RunId<'_>,
+    parent: Parent,
+) -> Result<(), Failure> {
+    let is_resumed = on_event::<O>(context, (run.object.scope, run.name), |run, journal| {
+        let Some(parent) = journal.former_parent.take_if(|former| *former == parent) else {
+            return Ok(None);
+        };
+        journal.parent = Some(parent);
+        resume(context, run, journal).map(|()| Some(Next::Turn))
+    })?;
+    if is_resumed { Ok(()) } else { Err(refusal(run, "it never began, or is no longer kept")) }
+}
+
+fn resume(context: &Context<'_>, run: RunId<'_>, journal: &mut Journal) -> Result<(), Failure> {
+    let Some(Resume { from, layout }) = journal.resume.take() else {
+        let reason = "it was cancelled or dropped, or it failed under a module of SDK 0.3 or \
+                      earlier; start a new run";
+        return Err(refusal(run, reason));
+    };
+    if layout != LAYOUT.get() {
+        let reason =
+            format!("its values have the layout {layout}; activate a version with that layout");
+        return Err(refusal(run, &reason));
+    }
+    let at = run.writer(context);
+    let place = journal.unpage_order(at.reader(), from)?;
+    for (count, step) in journal.order.split_off(place).into_iter().enumerate() {
+        let mut is_child = false;
+        let is_reopened = count < MAX_REOPENED
+            && journal.change(at, step, |entry| {
+                let had_no_effect =
+                    matches!(entry.end, Some((_, Ending::Refused(..) | Ending::Cancelled)));
+                let is_reopened = had_no_effect && !entry.is_wait();
+                if is_reopened {
+                    (entry.end, entry.tried, entry.is_long) = (None, None, false);
+                    entry.is_stopped = false;
+                }
+                is_child = entry.is_child;
+                is_reopened
+            })?;
+        if is_reopened {
+            journal.turns.trapped.insert(step, Resend::Due);
+            journal.turns.resumed_children.extend(is_child.then_some(step));
+        } else {
+            journal.order.push(step);
+        }
+    }
+    let (summary, turns) = (&mut journal.summary, &mut journal.turns);
+    (summary.status, summary.ended_ms, summary.error) = (Status::Running, None, None);
+    // As after a decision that was cut, the function may end with the last outcome that it has seen.
+    (turns.unseen, turns.is_cut) = (journal.order.len() - place, true);
+    turns.rung_ms = context.time_ms();
+    journal.retry();
+    Ok(())
+}
+
+impl Journal {
+    /// Takes back the last steps if their methods have trapped, and says whether there were any. The version that
+    /// began them may be the only one that has them.
+    pub(super) fn drop_trapped_steps(&mut self) -> bool {
+        let before = self.step_count();
+        while let Some((&step, &resend)) = self.turns.trapped.last_key_value()
+            && step + 1 == self.step_count()
+            && resend != Resend::Sent
+            && !self.turns.resumed_children.contains(&step)
+        {
+            self.turns.trapped.remove(&step);
+            self.pop_step();
+        }
+        let has_dropped = self.step_count() < before;
+        if has_dropped {
+            (self.turns.nonce, self.turns.is_cut) = (self.turns.fresh_nonce(), true);
+        }
+        has_dropped
+    }
+}
