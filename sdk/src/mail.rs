@@ -45,6 +45,8 @@ use crate::{Buffer, Context, Failure, QueryContext, codes};
 pub const MAX_MESSAGE_LEN: usize = 256 * 1024;
 /// The longest answer of a handler that reaches a callback: 16 KiB.
 pub const MAX_ANSWER_LEN: usize = 16 * 1024;
+/// The longest answer of a method or an endpoint that reaches a workflow's step: 2 MiB.
+pub const MAX_STEP_ANSWER_LEN: usize = 2 << 20;
 const MAX_NAME_LEN: usize = 64;
 const MAX_ROUTING_KEY_LEN: usize = 65_536;
 

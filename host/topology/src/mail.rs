@@ -43,7 +43,7 @@ pub const WINDOW: usize = 256;
 /// The longest answer of a handler that reaches a callback.
 pub const MAX_ANSWER_BYTES: usize = 16 << 10;
 /// The same for a workflow's step.
-pub const MAX_STEP_ANSWER_BYTES: usize = 256 << 10;
+pub const MAX_STEP_ANSWER_BYTES: usize = 2 << 20;
 /// The destinations besides its own keyspace for which a slot may have messages waiting.
 pub const MAX_DESTINATIONS: usize = 16;
 /// Couriers pace the letters with more hops, so that an endless exchange is only slow.

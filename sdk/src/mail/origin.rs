@@ -49,7 +49,7 @@ pub struct Sender {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Outcome<T = Vec<u8>> {
-    /// It took effect. The answer is `None` if it exceeded 16 KiB, or 256 KiB from an endpoint.
+    /// It took effect. The answer is `None` if it exceeded 16 KiB, 256 KiB from an endpoint, or 2 MiB for a workflow's step.
     Done(Option<T>),
     /// It had no effect.
     Refused(Refused),

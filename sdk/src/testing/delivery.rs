@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 use super::{DeadLetter, Sent, TestHost, endpoints::Endpoint};
 use crate::http::calls::failure_of;
-use crate::mail::{Destination, MAX_ANSWER_LEN, MAX_MESSAGE_LEN, Origin, Outcome, Sender};
+use crate::mail::{Destination, MAX_ANSWER_LEN, MAX_STEP_ANSWER_LEN, Origin, Outcome, Sender};
 use crate::{Failure, StateMachine, codes};
 
 /// More handlers and callbacks than this in one delivery are taken for an endless exchange.
@@ -243,7 +243,7 @@ impl<M: StateMachine> TestHost<M> {
 }
 
 fn of_result(result: Result<Vec<u8>, Failure>, sent: &Sent) -> Outcome {
-    let most = if sent.is_step() { MAX_MESSAGE_LEN } else { MAX_ANSWER_LEN };
+    let most = if sent.is_step() { MAX_STEP_ANSWER_LEN } else { MAX_ANSWER_LEN };
     match result {
         Ok(answer) => Outcome::Done((answer.len() <= most).then_some(answer)),
         Err(failure) => Outcome::Refused(failure.into()),

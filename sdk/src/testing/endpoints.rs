@@ -69,7 +69,7 @@ impl<M: StateMachine> TestHost<M> {
 
     /// Makes at most one attempt. `None` if the request keeps waiting.
     pub(super) fn call(&mut self, sent: &mut Sent, is_hurried: bool) -> Option<Outcome> {
-        let (is_recalled, now_ms) = (self.is_recalled(sent), self.time_ms);
+        let (is_recalled, is_step, now_ms) = (self.is_recalled(sent), sent.is_step(), self.time_ms);
         let exchange = match &mut sent.call.exchange {
             Some(exchange) => exchange,
             none => {
@@ -87,7 +87,7 @@ impl<M: StateMachine> TestHost<M> {
         let step = match self.mocks.endpoints.get_mut(&sent.to.1) {
             Some(Endpoint { mock: Some(mock), settings }) => {
                 match exchange.poll(Some(settings), now_ms, is_hurried) {
-                    Step::Ask => exchange.answer(ask(mock, exchange), settings, now_ms),
+                    Step::Ask => exchange.answer(ask(mock, exchange, is_step), settings, now_ms),
                     step => step,
                 }
             }
@@ -108,12 +108,12 @@ impl<M: StateMachine> TestHost<M> {
     }
 }
 
-fn ask(mock: &mut Mock, exchange: &Exchange) -> (Answer, Duration) {
+fn ask(mock: &mut Mock, exchange: &Exchange, is_step: bool) -> (Answer, Duration) {
     let request = exchange.request();
     let mut response = mock.get_mut().unwrap_or_else(PoisonError::into_inner)(request);
     let delay_ms = response.header(DELAY).and_then(|ms| ms.parse().ok()).unwrap_or(0);
     response.headers.retain(|(name, _)| name != DELAY);
-    let mut answer = Answer::of_mock(&request.method, response);
+    let mut answer = Answer::of_mock(&request.method, response, is_step);
     if exchange.decodes() {
         answer.decode(|_, _| {
             panic!("a node decodes gzip, and a test host cannot: let the mock give the plain body")

@@ -58,6 +58,7 @@ impl Probe {
             "both" => ["/0", "/1"].into_iter().for_each(|path| post("api", path)),
             "many" => (0..17).for_each(|number| post(&format!("e{number}"), "/")),
             "race" => cx.start("run").racing(),
+            "read" => cx.start("run").reading(),
             "ticks" => cx.start("run").ticking(),
             _ => post(
                 terms.endpoint.as_deref().unwrap_or("api"),
@@ -86,6 +87,21 @@ impl Probe {
             Winner::Second(sleep) => sleep.map(|()| "lost")?,
         };
         Ok(wf.to::<Probe>(wf.key()).note(note.into()).await?)
+    }
+
+    #[workflow]
+    async fn reading(wf: Workflow) -> Result {
+        let probe = || wf.to::<Probe>(wf.key());
+        let response = wf.http("api").get(&format!("/{}/", wf.key())).await.ok();
+        let length = response.as_ref().map_or(2_100_000, |response| response.body.len());
+        probe().note(shown(if response.is_some() { "done" } else { "unknown" }, response)).await?;
+        let text = probe().text(length).await;
+        Ok(probe().note(text.map_or("unknown".into(), |text| text.len().to_string())).await?)
+    }
+
+    #[message]
+    fn text(&mut self, length: usize) -> String {
+        "x".repeat(length)
     }
 
     #[workflow]

@@ -150,9 +150,10 @@ impl Outbox {
             }
             Errand::Answer { number, settings, response } => {
                 let MockResponse { status, headers, body, delay } = response;
+                let is_step = self.waiting.get(&number).is_some_and(|(sent, _)| sent.is_step);
                 let (exchange, mut response) = (self.exchange(number)?, Response::new(status));
                 (response.headers, response.body) = (headers, body.0.into());
-                let mut answer = Answer::of_mock(&exchange.request().method, response);
+                let mut answer = Answer::of_mock(&exchange.request().method, response, is_step);
                 if exchange.decodes() {
                     answer.decode(gunzip);
                 }

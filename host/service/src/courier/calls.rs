@@ -275,14 +275,14 @@ impl Courier {
             Box::pin(self.note_attempt(call, &letter)).await?;
         }
         let attempts = &mut call.attempts;
-        let mut outcome = match turn {
+        let (mut outcome, memory) = match turn {
             Some(turn) if attempts.time_left(clock()) != Some(Duration::ZERO) => {
                 self.check_open(&call.endpoint).map_err(Setback::Closed)?;
                 turn.call(&letter, attempts, clock).await.map_err(Setback::Failed)?
             }
             _ => {
                 let trouble = self.desk.plan.lock().trouble_of(call.id.0, &letter);
-                outcome_of(attempts.expired(trouble.as_ref().map(|it| &*it.error)))
+                (outcome_of(attempts.expired(trouble.as_ref().map(|it| &*it.error))), None)
             }
         };
         if letter.is_step
@@ -291,7 +291,7 @@ impl Courier {
         {
             outcome = outcome.after(attempts.count() as u32, &trouble.error);
         }
-        let long = fit(&mut outcome, &self.node.answers);
+        let long = memory.or_else(|| fit(&mut outcome, &self.node.answers));
         let short = short.split(size_of_outcome(&outcome).min(MAX_ANSWER_BYTES));
         call.answered = Settle::of(slice::from_ref(&letter), vec![outcome]).map(|mut settle| {
             // The stream would keep the memory of the whole row.

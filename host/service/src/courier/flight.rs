@@ -7,6 +7,7 @@ use std::{
 };
 
 use raft_kv_engine::ShardReader;
+use raft_kv_proto::FeatureLevel;
 use raft_kv_storage::Slot;
 use raft_kv_topology::{
     mail::{Deliver, Letter, Order, Outcome, Scope, Settle, WINDOW},
@@ -176,8 +177,11 @@ impl Courier {
             true => ("".into(), Passage::Own),
             false => (self.own_name()?, Passage::Foreign),
         };
+        let keeps_long_answers = self.node.meta.level() >= FeatureLevel::DEFAULTS;
         let order = |(place, parcel): (usize, &Parcel)| {
             let mut deliver = Deliver::of(&parcel.letters, &source)?;
+            deliver.keeps_long_answers =
+                keeps_long_answers && parcel.letters.iter().any(|letter| letter.is_step);
             (deliver.finality, deliver.was_held) =
                 Stage::Deliver.terms(parcel.progress.holds.as_deref());
             Some((place, (space.keyspace.slot_of(&parcel.letters[0].key), Order::Deliver(deliver))))

@@ -4,26 +4,35 @@ use std::io::Read;
 
 use flate2::read::MultiGzDecoder;
 use raft_kv_sdk::{
-    http::calls::{Answer, End},
+    http::calls::{Answer, End, MAX_RESPONSE_LEN},
     mail,
 };
 use raft_kv_topology::mail::Outcome;
+use reqwest::header::CONTENT_ENCODING;
 
 use super::Endpoint;
 
-/// With `decodes`, a body in gzip is decoded.
+/// With `decodes`, a body in gzip is decoded. A workflow's step has `room`, which is awaited before its answer can
+/// exceed that of a callback: until then the rest of the body stays with the service.
 pub(super) async fn read(
     mut from: reqwest::Response,
     of: &Endpoint,
     decodes: bool,
+    mut room: Option<impl Future<Output = ()>>,
 ) -> reqwest::Result<Answer> {
+    let (may_grow, mut len) = (decodes && from.headers().contains_key(CONTENT_ENCODING), 0);
     let headers = from.headers().iter().map(|(name, value)| {
         (name.as_str().to_owned(), String::from_utf8_lossy(value.as_bytes()).into_owned())
     });
-    let mut answer = Answer::new(from.status().as_u16(), headers, |name| of.sets_header(name));
+    let mut answer =
+        Answer::new(from.status().as_u16(), headers, |name| of.sets_header(name), room.is_some());
     while !answer.is_cut()
         && let Some(chunk) = from.chunk().await?
     {
+        len += chunk.len();
+        if let Some(room) = room.take_if(|_| may_grow || len > MAX_RESPONSE_LEN) {
+            room.await;
+        }
         answer.push(&chunk);
     }
     if decodes {

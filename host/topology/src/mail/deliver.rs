@@ -103,7 +103,11 @@ impl Deliver {
             trace: letter.trace.clone(),
             reports: false,
         };
-        let most_bytes = if letter.is_step { MAX_STEP_ANSWER_BYTES } else { MAX_ANSWER_BYTES };
+        let most_bytes = match letter.is_step {
+            true if self.keeps_long_answers => MAX_STEP_ANSWER_BYTES,
+            true => 256 << 10,
+            false => MAX_ANSWER_BYTES,
+        };
         let result = host.run(call)?;
         if let Some(seen) = seen.filter(|_| result.is_ok()) {
             seen.add(host);

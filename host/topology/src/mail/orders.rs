@@ -104,6 +104,9 @@ pub struct Deliver {
     /// Its first letter was held before, and has been counted for the canary.
     #[prost(bool, tag = "7")]
     pub was_held: bool,
+    /// A step's answer can exceed 256 KiB. Replicas below feature level 6 would disagree on that.
+    #[prost(bool, tag = "8")]
+    pub keeps_long_answers: bool,
 }
 
 /// Ends letters of one channel at their source, in order.

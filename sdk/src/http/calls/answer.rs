@@ -1,8 +1,9 @@
 //! The part of a response that reaches a plugin.
 
 use crate::http::{Response, is_set_by_node};
+use crate::mail::MAX_STEP_ANSWER_LEN;
 
-/// Of an encoded response.
+/// Of an encoded response, unless it is for a workflow's step.
 pub const MAX_RESPONSE_LEN: usize = 256 << 10;
 const MAX_HEADERS_LEN: usize = 16 << 10;
 /// Of the headers, and again of the body, of a response that a call keeps while it waits.
@@ -25,21 +26,27 @@ impl Answer {
         status: u16,
         headers: impl Iterator<Item = (String, String)>,
         is_operators: impl Fn(&str) -> bool,
+        is_step: bool,
     ) -> Self {
         let shown = headers.filter(|(name, _)| {
             matches!(&**name, "content-type" | "content-length")
                 || !(name == "set-cookie" || is_set_by_node(name) || is_operators(name))
         });
         let response = with_headers(status, shown, MAX_HEADERS_LEN);
-        Self { room: MAX_RESPONSE_LEN - response.encode().len(), response, is_cut: false }
+        let most = if is_step { MAX_STEP_ANSWER_LEN } else { MAX_RESPONSE_LEN };
+        Self { room: most - response.encode().len(), response, is_cut: false }
     }
 
     /// A mock's response to a request with this method, as it would arrive over HTTP.
-    pub fn of_mock(method: &str, Response { status, headers, body }: Response) -> Self {
+    pub fn of_mock(
+        method: &str,
+        Response { status, headers, body }: Response,
+        is_step: bool,
+    ) -> Self {
         let headers = headers
             .into_iter()
             .map(|(name, value)| (name.to_ascii_lowercase(), value.trim_ascii().to_owned()));
-        let mut answer = Self::new(status, headers, |_| false);
+        let mut answer = Self::new(status, headers, |_| false, is_step);
         if method != "HEAD" && !matches!(status, 204 | 304) {
             answer.push(&body);
         }

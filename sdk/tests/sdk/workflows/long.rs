@@ -84,8 +84,7 @@ fn journal_bytes<O: Methods>(tills: &mut TestObjects<O>) -> usize {
 
 #[test]
 fn long_and_wide_runs_keep_a_short_row_and_leave_nothing() -> Result {
-    for (count, bytes, together) in
-        [(500, 5_000, false), (600, 10, true), (3, 256 * 1024 - 2, true)]
+    for (count, bytes, together) in [(500, 5_000, false), (600, 10, true), (3, (2 << 20) - 2, true)]
     {
         let mut tills = TestObjects::<euros::Till>::new();
         tills.at("t").read(count, bytes, together)?;

@@ -26,6 +26,7 @@ export default class Probe {
     if (how === "both") for (const end of ["/0", "/1"]) post("api", end);
     else if (how === "many") for (let number = 0; number < 17; number++) post(`e${number}`, "/");
     else if (how === "race") cx.start("run", Probe.racing);
+    else if (how === "read") cx.start("run", Probe.reading);
     else if (how === "ticks") cx.start("run", Probe.ticking);
     else post(endpoint, path);
   }
@@ -39,6 +40,18 @@ export default class Probe {
     const step = wf.to(Probe, wf.key).note("step");
     const note = await Promise.race([step.then(() => "won"), wf.sleep(50_000).then(() => "lost")]);
     await wf.to(Probe, wf.key).note(note);
+  }
+
+  static async reading(wf: Workflow): Promise<void> {
+    const probe = wf.to(Probe, wf.key);
+    const response = await wf.http("api").get(`/${wf.key}/`).catch(() => undefined);
+    await probe.note(shown(response ? "done" : "unknown", response));
+    const text = await probe.text(response?.body.length ?? 2_100_000).catch(() => undefined);
+    await probe.note(String(text?.length ?? "unknown"));
+  }
+
+  text(length: Int): string {
+    return "x".repeat(length);
   }
 
   static async ticking(wf: Workflow): Promise<void> {
