@@ -8,7 +8,7 @@ use std::ops::Range;
 use proc_macro2::{TokenStream, TokenTree};
 use syn::parse::{ParseStream, Parser};
 use syn::visit_mut::{self, VisitMut};
-use syn::{BinOp, Expr, ExprBinary, ExprCast, ExprLit, Lit, Token, Type, spanned::Spanned};
+use syn::{BinOp, Expr, ExprBinary, ExprCast, Token, Type, spanned::Spanned};
 
 use super::{Source, ends_in};
 
@@ -17,7 +17,7 @@ const MACROS: &str = "vec format write writeln assert assert_eq assert_ne matche
     ensure error warn info debug";
 
 /// The functions for the crate's root. A small negative number keeps its meaning as a `usize`, as in
-/// `index.wrapping_add(step as usize)`.
+/// `index.wrapping_add(step as usize)`. The remainder by a power of two is the same for any width.
 pub(crate) const FUNCTIONS: &str = r#"
 #[allow(dead_code, trivial_numeric_casts)]
 #[inline(always)]
@@ -28,6 +28,13 @@ const fn raftkv_usize(value: u64) -> usize {
         "`as usize` would drop bits, since `usize` has 32 on a node: reduce the number first, as in `(n % 1000) as usize`"
     );
     value as usize
+}
+
+#[allow(dead_code, trivial_numeric_casts)]
+#[inline(always)]
+#[track_caller]
+const fn raftkv_remainder(value: u64, divisor: usize) -> usize {
+    (if divisor.is_power_of_two() { value as usize } else { raftkv_usize(value) }) % divisor
 }
 
 #[allow(dead_code, trivial_numeric_casts)]
@@ -80,39 +87,39 @@ impl Edits {
     }
 }
 
-/// Whether an operation gives the same for any width of its left operand, as `& mask` and `% 256` do.
-fn keeps_low_bits(operation: &ExprBinary) -> bool {
-    match (&operation.op, &*operation.right) {
-        (BinOp::BitAnd(_), mask) => !matches!(mask, Expr::Unary(_)),
-        (BinOp::Rem(_), Expr::Lit(ExprLit { lit: Lit::Int(divisor), .. })) => {
-            divisor.base10_parse::<u32>().is_ok_and(u32::is_power_of_two)
-        }
-        _ => false,
-    }
-}
-
-/// The `x` of `x as usize`.
-fn cast_to_usize(value: &mut Expr) -> Option<&mut Expr> {
+/// An `x as usize`, also in parentheses.
+fn cast_to_usize(value: &mut Expr) -> Option<&mut ExprCast> {
     match value {
         Expr::Paren(it) => cast_to_usize(&mut it.expr),
-        Expr::Cast(it) => {
-            let is_usize = matches!(&*it.ty, Type::Path(to) if to.path.is_ident("usize"));
-            is_usize.then_some(&mut *it.expr)
+        Expr::Cast(it) if matches!(&*it.ty, Type::Path(to) if to.path.is_ident("usize")) => {
+            Some(it)
         }
         _ => None,
     }
 }
 
 impl VisitMut for Edits {
+    /// `& mask` gives the same for any width of its left operand, and `%` may.
     fn visit_expr_binary_mut(&mut self, operation: &mut ExprBinary) {
-        if keeps_low_bits(operation)
-            && let Some(value) = cast_to_usize(&mut operation.left)
-        {
-            self.visit_expr_mut(value);
-            self.visit_expr_mut(&mut operation.right);
-        } else {
-            visit_mut::visit_expr_binary_mut(self, operation);
+        let Range { start, end } = operation.span().byte_range();
+        let is_mask =
+            matches!(operation.op, BinOp::BitAnd(_)) && !matches!(*operation.right, Expr::Unary(_));
+        let is_remainder = matches!(operation.op, BinOp::Rem(_));
+        let Some(cast) = cast_to_usize(&mut operation.left).filter(|_| is_mask || is_remainder)
+        else {
+            return visit_mut::visit_expr_binary_mut(self, operation);
+        };
+        if is_remainder {
+            // The sum also takes a reference.
+            self.0.extend([
+                (start..start, " crate::raftkv_remainder("),
+                (cast.ty.span().byte_range(), "u64"),
+                (operation.op.span().byte_range(), ", 0usize +"),
+                (end..end, ")"),
+            ]);
         }
+        self.visit_expr_mut(&mut cast.expr);
+        self.visit_expr_mut(&mut operation.right);
     }
 
     fn visit_expr_cast_mut(&mut self, cast: &mut ExprCast) {
