@@ -46,9 +46,8 @@ build_engine() {
 
 lint() {
     cargo fmt --manifest-path $engine/Cargo.toml --check
-    # The engine is older than that lint, and an edit would need a new engine.wasm.
     cargo clippy --manifest-path $engine/Cargo.toml --locked \
-        --target-dir "$work/typescript-native" -- -D warnings -A clippy::some_filter
+        --target-dir "$work/typescript-native" -- -D warnings
     # A copy, so that nothing is left in the tree.
     copy=$work/tools/typescript-lint
     rm -rf "$copy"

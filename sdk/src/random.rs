@@ -25,10 +25,7 @@ impl Random {
     /// A generator that begins with `seed`, read as four little-endian numbers.
     #[must_use]
     pub fn from_seed(seed: [u8; 32]) -> Self {
-        let mut state = [0; 4];
-        for (word, bytes) in state.iter_mut().zip(seed.chunks_exact(8)) {
-            *word = u64::from_le_bytes(bytes.try_into().expect("a chunk has 8 bytes"));
-        }
+        let state = std::array::from_fn(|word| u64::from_le_bytes(seed.as_chunks().0[word]));
         // From all zeros the generator would give nothing but zeros.
         Self(if state == [0; 4] { [0x9E37_79B9_7F4A_7C15, 0, 0, 0] } else { state })
     }

@@ -23,7 +23,7 @@ type OwnedRow = (Vec<u8>, Vec<u8>);
 pub(super) fn seed(Place { slot, log_index, position, .. }: Place) -> [u8; 32] {
     let mut state = log_index.rotate_left(32) ^ (u64::from(slot) << 32 | u64::from(position));
     let mut bytes = [0; 32];
-    for part in bytes.chunks_exact_mut(8) {
+    for part in bytes.as_chunks_mut::<8>().0 {
         state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = (state ^ (state >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);

@@ -155,7 +155,7 @@ impl Search<'_> {
             Expr::Field(_) => own_field(bare(value)).map(|table| of(&table.to_string(), None)),
             // An arm such as `Some(row) => row`. One with a guard has another kind of pattern.
             Expr::Match(it) => it.arms.iter().find_map(|arm| {
-                let is_passed = names(&arm.pat).last()?.to_string() == key_code(&arm.body);
+                let is_passed = *names(&arm.pat).last()? == key_code(&arm.body);
                 bound(&arm.pat, self.read(&it.expr).filter(|_| is_passed)?)
             }),
             Expr::MethodCall(it) if is_self(&it.receiver) => match self.helpers.get(&it.method) {
