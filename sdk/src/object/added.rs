@@ -128,7 +128,6 @@ pub(super) fn enter<O: Methods>() {
     super::pending::wire::DECLARED.set(O::__pending());
     if const { uses::<O>().workflows } {
         workflow::SOURCE.set(O::__source());
-        workflow::resume::LAYOUT.set(O::__layout());
     }
 }
 

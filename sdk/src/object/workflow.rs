@@ -57,9 +57,10 @@ mod listing;
 pub(super) mod moment;
 mod names;
 mod pages;
+mod questions;
 mod races;
 mod replay;
-pub(super) mod resume;
+mod resume;
 pub(crate) mod runs;
 mod steps;
 pub(crate) mod store;
@@ -70,7 +71,7 @@ use std::cell::Cell;
 
 pub(super) use self::children::on_message;
 pub(super) use self::convert::{ValuePage, convert_journal};
-pub use self::futures::{Step, StepError, Winner, all, race};
+pub use self::futures::{Question, Step, StepError, Winner, all, race};
 pub use self::handle::Workflow;
 pub use self::journal::Status;
 pub(super) use self::keys::note_drawn;
@@ -129,6 +130,7 @@ pub mod __private {
     pub use super::listing::{Run, state};
     pub use super::moment::{fill_random, is_bound, is_replaying};
     pub use super::names::forget;
+    pub use super::questions::{answer, ask, is_asked};
     pub use super::replay::{blame, bug, fault, mismatch, resumable};
     pub use super::runs::{cancel, signal, start};
     pub use super::steps::{

@@ -6,6 +6,7 @@ mod cleanup;
 mod held;
 mod long;
 mod programs;
+mod questions;
 mod races;
 mod resumes;
 mod signals;

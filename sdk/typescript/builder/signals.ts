@@ -43,7 +43,7 @@ export class Signals {
 
   /** Warns of a misspelt name, once all workflows have been read. */
   checkSent(node: ts.Node): void {
-    const name = this.project.argumentsOf(node, "RunControl", "signal")?.[1];
+    const [, name] = ["signal", "ask"].flatMap((one) => this.project.argumentsOf(node, "RunControl", one) ?? []);
     if (!name || this.hasComputedName || this.literals(name).every((one) => this.types.has(one))) return;
     warn(name, `no workflow of this class awaits \`wf.signal(${name.getText()})\``);
   }

@@ -7,7 +7,7 @@ import { ENTRY, type Project, fault, isCode, reached } from "./project.js";
 import { isPromise } from "./syntax.js";
 
 const WORKFLOW = "`static async name(wf: Workflow, …)`";
-const MEMBERS = ["start", "signal", "cancel", "forget", "run"];
+const MEMBERS = ["start", "signal", "ask", "cancel", "forget", "run"];
 /** These take a promise for a truth value, or drop it. */
 const NOT_AWAITING = ["forEach", "filter", "find", "findIndex", "some", "every"];
 

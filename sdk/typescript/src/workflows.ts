@@ -15,6 +15,7 @@ import { type Definition, Replay } from "./workflows/replay.js";
 import { WorkflowContext, definitions } from "./workflows/steps.js";
 
 class RunExists extends Conflict {}
+class RunEnded extends Conflict {}
 class UnknownRun extends NotFound {}
 
 const runName = (name: unknown): string => text("a run's name", name);
@@ -22,7 +23,7 @@ const runName = (name: unknown): string => text("a run's name", name);
 function answered({ 0: json, 1: failure }: Answered): unknown {
   if (!failure) return parse(json) ?? undefined;
   const refusal = new NotSent(...failure);
-  const Named = { run_exists: RunExists, unknown_run: UnknownRun }[refusal.code];
+  const Named = { run_exists: RunExists, run_ended: RunEnded, unknown_run: UnknownRun }[refusal.code];
   throw Named ? new Named(refusal.message.slice(refusal.code.length + 2)) : refusal;
 }
 
@@ -54,6 +55,7 @@ export class Workflows {
         errors: workflow.$errorNames,
         qualified: (messages.types.get(type)?.prefix ?? "") + workflow.name,
         signals: this.signals,
+        any: messages.any,
       };
       this.byFunction.set(run, definition);
       definitions.set(run, [...(definitions.get(run) ?? []), definition]);
@@ -69,6 +71,14 @@ export class Workflows {
 
   /** The members of `RunReading` and `RunControl`. */
   context(): object {
+    const sending = (send: typeof runs.signal) => (name: string, signal: string, value?: unknown) => {
+      requireCommand("send a signal");
+      requireAlive();
+      const copy = checked(this.signals.get(signal) ?? this.messages.any, value, (problem) => {
+        throw new Invalid(`the value of the signal "${signal}" is wrong: ${problem}`);
+      });
+      return answered(send(runName(name), text("a signal's name", signal), stringify(copy ?? null)));
+    };
     return {
       run: (name: string) => {
         requireCall("cx.run");
@@ -81,14 +91,8 @@ export class Workflows {
         if (!found) throw new TypeError("`start` takes a workflow of this object's class: write `Class.workflow`");
         answered(runs.start(runName(name), found.name, encodeArguments(found, values)));
       },
-      signal: (name: string, signal: string, value?: unknown) => {
-        requireCommand("send a signal");
-        requireAlive();
-        const copy = checked(this.signals.get(signal) ?? this.messages.any, value, (problem) => {
-          throw new Invalid(`the value of the signal "${signal}" is wrong: ${problem}`);
-        });
-        return answered(runs.signal(runName(name), text("a signal's name", signal), stringify(copy ?? null)));
-      },
+      signal: sending(runs.signal),
+      ask: sending(runs.ask),
       cancel: (name: string) => {
         requireCommand("cancel a run");
         requireAlive();

@@ -16,6 +16,7 @@ mod meaning;
 mod messages;
 mod patterns;
 mod programs;
+mod questions;
 mod requests;
 mod rows;
 mod sleepers;

@@ -11,7 +11,7 @@ use syn::{Expr, ExprCall, ImplItem, ItemImpl, Local, Pat};
 use crate::refuse;
 
 const EFFECTS: [&str; 5] = ["post", "put", "patch", "delete", "send"];
-const WAITS: [&str; 4] = ["sleep", "sleep_until", "signal", "signal_within"];
+const WAITS: [&str; 5] = ["sleep", "sleep_until", "signal", "signal_within", "question"];
 const GOES_ON: &str = "a request that loses this race can still take effect, after the run has given \
     up on it: await it without a race and with a `deadline`, or race `&mut step`, and then call \
     `step.cancel()` and await the step";

@@ -5,7 +5,7 @@ use quote::{ToTokens, quote};
 use syn::visit_mut::{self, VisitMut};
 use syn::{Expr, ExprLit, ExprMethodCall, GenericArgument, ImplItem, ItemImpl, Lit, LitStr, Pat};
 
-/// The calls of `Description` for each `wf.signal("..")` and `wf.signal_within("..", time)`.
+/// The calls of `Description` for each `wf.signal("..")`, `wf.question("..")` and `wf.signal_within("..", time)`.
 pub(super) fn describe(block: &ItemImpl) -> Tokens {
     let mut found = Tokens::new();
     for item in &block.items {
@@ -44,9 +44,12 @@ fn has_word(code: Tokens, words: &[&str]) -> bool {
 struct Search(Vec<(LitStr, Option<Tokens>)>);
 
 fn signal_name(call: &ExprMethodCall) -> Option<&LitStr> {
-    let arguments = if call.method == "signal" { 1 } else { 2 };
-    let is_signal = call.method == "signal" || call.method == "signal_within";
-    match call.args.first().filter(|_| is_signal && call.args.len() == arguments)? {
+    let arguments = match &*call.method.to_string() {
+        "signal" | "question" => 1,
+        "signal_within" => 2,
+        _ => return None,
+    };
+    match call.args.first().filter(|_| call.args.len() == arguments)? {
         Expr::Lit(ExprLit { lit: Lit::Str(name), .. }) => Some(name),
         _ => None,
     }
@@ -79,6 +82,7 @@ impl VisitMut for Search {
             && let Expr::Await(awaited) = &*checked.expr
             && let Expr::MethodCall(call) = &*awaited.base
             && let Some(name) = signal_name(call).filter(|_| call.turbofish.is_none())
+            && call.method != "question"
         {
             return self.note(name, kind);
         }

@@ -136,7 +136,7 @@ pub(super) fn describe(workflow: &Method) -> Tokens {
     }
 }
 
-/// `cx.start`, `cx.signal`, `cx.cancel` and `cx.forget`.
+/// `cx.start`, `cx.signal`, `cx.ask`, `cx.cancel` and `cx.forget`.
 pub(super) fn starter(
     object: &Type,
     ident: &Ident,
@@ -182,6 +182,12 @@ pub(super) fn starter(
             fn signal(&self, run: &str, signal: &str, value: impl #private::Data) -> bool {
                 let value = #private::workflow::json(&value);
                 #private::workflow::in_method(value.and_then(|value| #private::workflow::signal(run, signal, &value)))
+            }
+
+            /// Gives a value to the run's `wf.question`, and returns the name under which the answer reads as a run's result.
+            fn ask(&self, run: &str, signal: &str, value: impl #private::Data) -> ::std::string::String {
+                let value = #private::workflow::json(&value);
+                #private::workflow::in_method(value.and_then(|value| #private::workflow::ask(run, signal, &value)))
             }
 
             /// Asks the run to stop. `false` if it has ended.

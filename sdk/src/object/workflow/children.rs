@@ -63,11 +63,11 @@ pub(super) fn tell_parent(
 ) -> Result<(), Failure> {
     let Some(Parent { key, token }) = journal.parent.take() else { return Ok(()) };
     journal.former_parent = Some(Parent { key: key.clone(), token: token.clone() });
-    let status = Some(journal.summary.status).filter(|_| !journal.is_running());
+    let status = (!journal.is_running()).then_some(journal.summary.status);
     let mut payload = message(ENDED, &Ended(token, status, journal.summary.error.clone()))?;
     let result = super::convert::result_for_parent(run, journal, &mut payload);
     let room = MAX_MESSAGE_LEN.saturating_sub(payload.len() + key.len() + run.object.key.len());
-    payload.extend(if result.len() <= room { &*result } else { "" }.bytes());
+    payload.extend(if result.len() <= room { &result } else { "" }.bytes());
     let message = Message::new(Destination::Own, key.as_bytes(), &payload);
     context.send_flagged(&[], flags::ALWAYS, message.with_sender(run.object.key.as_bytes()))
 }

@@ -172,6 +172,9 @@ impl Replay {
         let (time_ms, ending) = entry.end.ok_or_else(|| mismatch("a step lacks its outcome"))?;
         let ending = self.shown_ending(step, ending);
         self.add_salt(entry.salt);
+        if entry.is_asked {
+            self.note_question(step);
+        }
         self.note_end(step, is_rejection(&ending, entry.is_stopped));
         Ok(self.settle(step, time_ms, ending))
     }
@@ -242,6 +245,7 @@ impl Replay {
         }
         let Some((_, step, name, value)) = found.into_iter().min() else { return Ok(None) };
         self.add_salt(journal.salt_of(&name, &value, self.turn().decision.now_ms));
+        self.note_signal(step, &name, self.turn().taken.get(&name).copied().unwrap_or(0));
         let turn = self.turn_mut();
         *turn.taken.entry(name).or_default() += 1;
         turn.taken_bytes += value.len();

@@ -6,9 +6,8 @@ use super::decision::{Decision, End, Letter, Seen};
 use super::entry::{Ending, Kind};
 use super::journal::{Journal, MAX_RUN_BYTES, MAX_STEPS, Resend, Status, Turns};
 use super::keys::Salting;
-use super::resume::Resume;
 use super::store::{RunId, recall_key};
-use super::{children, earlier, sweep};
+use super::{children, earlier, questions, sweep};
 use crate::mail::{Message, flags};
 use crate::object::json::shown;
 use crate::{Context, Failure, codes};
@@ -34,6 +33,7 @@ pub(super) fn commit(
     let Decision { steps, letters, seen, released, recalled, left, now_ms, .. } = decision;
     let (first, mut refused) = (journal.step_count(), Vec::new());
     for (step, mut entry) in (first..).zip(steps) {
+        entry.lacks_child = entry.is_child && entry.end.is_some();
         refused.extend(entry.end.take().map(|(_, ending)| (step, ending)));
         journal.steps.push(entry);
     }
@@ -56,13 +56,17 @@ pub(super) fn commit(
             }
             _ => 0,
         };
+        let is_asked = why == Seen::Signal && journal.take_question(&name, step);
         journal.change(at, step, |entry| {
-            entry.salt = salt;
+            (entry.salt, entry.is_asked) = (salt, is_asked);
             entry.end.replace((now_ms, ending)).is_none()
         })?;
     }
     for (step, ending) in refused {
         journal.answer(at, step, ending, None)?;
+    }
+    for answer in decision.answers {
+        questions::store(context, run, journal, answer)?;
     }
     letters.into_iter().try_for_each(|letter| send(context, run, journal, letter))?;
     recalled.into_iter().try_for_each(|step| recall(context, run, journal, step))?;
@@ -90,8 +94,7 @@ pub(super) fn commit(
             return restart(context, run, journal, arguments).map(|()| true);
         }
         Some(End::Failed { name, message }) => {
-            let resume = Resume::new(decision.resume_from);
-            journal.resume = (!journal.summary.cancelling).then_some(resume);
+            journal.resume_from = (!journal.summary.cancelling).then_some(decision.resume_from);
             journal.fail(context.time_ms(), &name, &message);
         }
         Some(End::Done(result)) => {
@@ -132,6 +135,7 @@ fn recall(
 ) -> Result<(), Failure> {
     let at = run.writer(context);
     if journal.turns.trapped.get(&step).is_some_and(|resend| *resend != Resend::Sent) {
+        journal.note_unstarted(at, step)?;
         journal.answer(at, step, journal.stopped(), None)?;
     } else if journal.mark_stopped(at, step)?
         && journal.entry(at.reader(), step)?.kind == Kind::Http
@@ -164,11 +168,12 @@ fn restart(
     journal: &mut Journal,
     arguments: String,
 ) -> Result<(), Failure> {
+    questions::end_taken(context, run, journal)?;
     let next = Journal::new(context, "", raw("the JSON of its arguments", arguments)?);
     let old = std::mem::replace(journal, next);
     let idle_restarts = if old.step_count() == 0 { old.turns.idle_restarts + 1 } else { 0 };
     journal.follow(&old);
-    journal.has_earlier = old.has_earlier;
+    (journal.has_earlier, journal.questions) = (old.has_earlier, old.questions);
     let Journal { mut summary, id, signals, owes_cancel, turns, pages, parent, .. } = old;
     summary.held = None;
     (journal.summary, journal.signals) = (summary, signals);

@@ -1,6 +1,8 @@
 //! A run in a step between layouts: its arguments, signals and result, and the results of its children. Its calls
 //! need no conversion: their messages have one form in all layouts.
 
+use serde_json::value::RawValue;
+
 use super::entry::{Data, Ending, Entry, Kind};
 use super::journal::Journal;
 use super::pages::{PAGES, SIGNAL, STEP};
@@ -83,18 +85,40 @@ pub(super) fn catch_up(entry: &mut Entry) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Of an ended run, code can read only the result.
+fn raw(json: &[u8]) -> Result<Box<RawValue>, String> {
+    parse(json).map_err(|failure| failure.message)
+}
+
+/// Converts the values that the run's function reads.
+fn convert_inputs(pass: Pass<'_>, journal: &mut Journal) -> Result<(), String> {
+    let (workflow, arguments) = (&journal.summary.workflow, journal.arguments.get());
+    journal.arguments = raw(&pass.arguments(workflow, arguments.as_bytes())?)?;
+    journal.steps.iter_mut().try_for_each(|entry| convert_entry(pass, entry))?;
+    for (name, value) in &mut journal.signals {
+        *value = convert_signal(pass, name, value.as_bytes())?;
+    }
+    Ok(())
+}
+
+/// Of a run that cannot go on, code can read only the result.
 pub(in crate::object) fn convert_journal(pass: Pass<'_>, row: &[u8]) -> Result<Vec<u8>, String> {
-    let mut journal = Journal::read(row).map_err(|failure| failure.message)?;
-    let raw = |json: &[u8]| parse(json).map_err(|failure| failure.message);
-    let workflow = &journal.summary.workflow;
+    let read = || Journal::read(row).map_err(|failure| failure.message);
+    let (mut journal, upper) = (read()?, pass.layout());
+    let (from, to) = if pass.is_up { (upper - 1, upper) } else { (upper, upper - 1) };
     if journal.is_running() {
-        journal.arguments = raw(&pass.arguments(workflow, journal.arguments.get().as_bytes())?)?;
-        journal.steps.iter_mut().try_for_each(|entry| convert_entry(pass, entry))?;
-        for (name, value) in &mut journal.signals {
-            *value = convert_signal(pass, name, value.as_bytes())?;
+        convert_inputs(pass, &mut journal)?;
+    } else if journal.left_in_layout.is_some() {
+        journal.left_in_layout.take_if(|layout| *layout == to);
+    } else if journal.is_answer() {
+        // It has no declared type.
+        journal.left_in_layout = Some(from);
+    } else if journal.resume_from.is_some() {
+        // The run may have failed for the very value that has no other form. That must not stop a deploy.
+        if convert_inputs(pass, &mut journal).is_err() {
+            journal = Journal { left_in_layout: Some(from), ..read()? };
         }
     } else if let Some(result) = &mut journal.result {
+        let workflow = &journal.summary.workflow;
         *result = raw(pass.value(Part::Result, [workflow, ""], result.get())?.as_bytes())?;
     }
     journal.write().map_err(|failure| failure.message)

@@ -57,6 +57,9 @@ pub(super) struct Decision {
     pub(super) steps: Vec<Entry>,
     pub(super) letters: Vec<Letter>,
     pub(super) seen: Vec<(usize, Seen)>,
+    /// The ids of questions, with their answers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) answers: Vec<(u64, End)>,
     /// The waits whose condition has become true.
     pub(super) released: Vec<usize>,
     /// The calls that are to stop.

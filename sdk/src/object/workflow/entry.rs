@@ -37,6 +37,12 @@ pub(super) struct Entry {
     /// Whether it has been asked to stop, or been handed over at a restart.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) is_stopped: bool,
+    /// Whether its signal is a [question](super::questions).
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) is_asked: bool,
+    /// Whether its child is known not to have begun.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) lacks_child: bool,
     pub(super) started_ms: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) due_ms: Option<u64>,
@@ -129,6 +135,8 @@ impl Entry {
             code,
             is_child,
             is_stopped: false,
+            is_asked: false,
+            lacks_child: false,
             started_ms,
             due_ms,
             end,

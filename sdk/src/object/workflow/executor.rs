@@ -88,7 +88,7 @@ fn poll<R: Outcome>(
     }
 }
 
-fn end(result: impl Outcome) -> Result<End, Failure> {
+pub(super) fn end(result: impl Outcome) -> Result<End, Failure> {
     let error = match result.respond() {
         Ok(json) => return Ok(End::Done(String::from_utf8_lossy(json.as_bytes()).into_owned())),
         Err(failure) if failure.code == codes::UNWRITABLE => return Err(failure),
@@ -118,9 +118,9 @@ pub fn json(value: &impl Data) -> Result<String, Failure> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// The answer of `cx.signal` or `cx.cancel`. A failure fails the call when its method returns.
-pub fn in_method(result: Result<bool, Failure>) -> bool {
-    result.map_err(fail) == Ok(true)
+/// The answer of `cx.signal`, `cx.cancel` and the like. A failure fails the call when its method returns.
+pub fn in_method<T: Default>(result: Result<T, Failure>) -> T {
+    result.map_err(fail).unwrap_or_default()
 }
 
 /// The name of a run that is about to start.

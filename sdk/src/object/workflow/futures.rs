@@ -8,13 +8,14 @@ use std::task::{Context, Poll};
 use super::branches::{self, Branch};
 use super::cancellation::{self, Shield};
 use super::choice::{Listener, listen};
-use super::executor::TASK;
+use super::decision::End;
+use super::executor::{self, TASK};
 use super::journal::CANCELLED;
 use super::replay::{self, mismatch};
-use super::steps;
+use super::{questions, steps};
 use crate::Failure;
 use crate::mail::{Outcome, Refused};
-use crate::object::{Answer, Error, ErrorKind, Refusal};
+use crate::object::{Answer, Error, ErrorKind, Refusal, machine::Data};
 
 /// A step of a workflow. It begins when it is made, so two steps run at the same time if both are made before
 /// the first is awaited. Dropping one does not stop its message, but [`cancel`](Self::cancel) does.
@@ -23,6 +24,8 @@ pub struct Step<T> {
     number: usize,
     is_signal: bool,
     is_taken: bool,
+    /// Whether a [`Question`] answers its signal. Any other step does so by taking it.
+    is_question: bool,
     /// Reads the value of a signal with a time-out, or the lack of one.
     timed: Option<Read<T>>,
 }
@@ -51,7 +54,7 @@ impl<T> Step<T> {
             Shield::None => {}
             shield => cancellation::shield(number, shield),
         }
-        Self { number, is_signal: false, is_taken: false, timed: None }
+        Self { number, is_signal: false, is_taken: false, is_question: false, timed: None }
     }
 
     pub(super) fn signal(name: &str, timed: Option<(u64, Read<T>)>) -> Self {
@@ -98,11 +101,20 @@ impl<T: Answer> Future for Step<T> {
                 Err(StepError::Unknown("it took effect, but its answer is too long".to_owned()))
             }
             Some(Outcome::Done(answer)) => match read(answer.as_deref()) {
-                Ok(answer) => Ok(answer),
+                Ok(answer) => {
+                    if self.is_signal && !self.is_question {
+                        questions::answer(self.number, End::Done("null".to_owned()));
+                    }
+                    Ok(answer)
+                }
                 // It may be a caller's value, which must not be able to block the run.
                 Err(problem) if self.is_signal => {
                     let message = format!("the signal's value cannot be read: {problem}");
-                    let error = Error::named(ErrorKind::Invalid, "invalid_signal", message);
+                    let error = Error::named(ErrorKind::Invalid, "invalid_signal", &message);
+                    questions::answer(
+                        self.number,
+                        End::Failed { name: error.name().into(), message },
+                    );
                     Err(StepError::Refused(Failure::from(error).into()))
                 }
                 Err(problem) => {
@@ -130,6 +142,50 @@ impl<T> Drop for Step<T> {
                 }
             });
         }
+    }
+}
+
+/// A signal that awaits its answer, from [`Workflow::question`](super::Workflow::question). One that is dropped fails
+/// with `unanswered`.
+#[must_use = "its sender waits for `answer` or `refuse`"]
+pub struct Question<T> {
+    value: T,
+    step: usize,
+}
+
+impl<T: Data + 'static> Question<T> {
+    pub(super) fn next(name: &str) -> impl Future<Output = Result<Self, StepError>> + use<T> {
+        let mut signal = Step::signal(name, None);
+        signal.is_question = true;
+        let step = signal.number;
+        async move { Ok(Self { value: signal.await?, step }) }
+    }
+}
+
+impl<T> Question<T> {
+    /// The value that the method has given to `cx.ask`.
+    pub fn value(&self) -> &T {
+        &self.value
+    }
+
+    /// Gives the question its result. After `cx.signal`, no one gets it.
+    pub fn answer(self, answer: impl Data) {
+        self.end(Ok(answer));
+    }
+
+    /// Lets the question fail with this error. The run goes on.
+    pub fn refuse(self, error: impl Refusal) {
+        self.end(Err::<(), _>(error.into()));
+    }
+
+    fn end(self, result: Result<impl Data, Error>) {
+        executor::end(result).map_or_else(replay::fault, |end| questions::answer(self.step, end));
+    }
+}
+
+impl<T> Drop for Question<T> {
+    fn drop(&mut self) {
+        questions::answer(self.step, questions::unanswered("its run dropped it without an answer"));
     }
 }
 

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::branches::{self, Branch, Guard};
 use super::executor::{TASK, json};
-use super::{Step, cancellation, moment, replay, steps};
+use super::{Question, Step, StepError, cancellation, moment, replay, steps};
 use crate::http::Request;
 use crate::object::json::Writer;
 use crate::object::machine::Data;
@@ -143,6 +143,16 @@ impl Workflow {
     pub fn signal_within<T: Data + 'static>(self, name: &str, time: Duration) -> Step<Option<T>> {
         self.noted();
         Step::signal(name, Some((cx::time_after(time), |value| value.map(T::read).transpose())))
+    }
+
+    /// The same as [`signal`](Self::signal) for a value that a method gives with `cx.ask`, and that the run answers.
+    #[track_caller]
+    pub fn question<T: Data + 'static>(
+        self,
+        name: &str,
+    ) -> impl Future<Output = Result<Question<T>, StepError>> + use<T> {
+        self.noted();
+        Question::next(name)
     }
 
     /// Runs code that a cancellation does not reject: `wf.shield(async || release(wf).await).await`.

@@ -15,7 +15,7 @@ use super::children::Parent;
 use super::entry::{Data, Ending, Entry, Kind};
 use super::keys::Salting;
 use super::pages::{Pages, Writer};
-use super::resume::Resume;
+use super::questions::Open;
 use super::store::parse;
 use crate::object::ErrorKind;
 use crate::object::json::{self, shown};
@@ -88,6 +88,8 @@ pub(super) struct Journal {
     pub(super) order: Vec<usize>,
     /// The names and JSON values of the signals that no step has taken, oldest first.
     pub(super) signals: Vec<(String, String)>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) questions: Vec<Open>,
     /// Whether it is cancelled. An older SDK clears this at the first rejection, and the run's later steps then work.
     pub(super) owes_cancel: bool,
     /// Whether steps from before a restart may be [under way](super::earlier).
@@ -103,9 +105,13 @@ pub(super) struct Journal {
     /// The parent that has been told of its end.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) former_parent: Option<Parent>,
-    /// Set if it has failed, and can be resumed.
+    /// Set if it has failed, and can be resumed: no step began after the function had seen the outcome at this
+    /// position of the order.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) resume: Option<Resume>,
+    pub(super) resume_from: Option<usize>,
+    /// The layout of an answer or a failed run that a step has passed without converting it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) left_in_layout: Option<u32>,
 }
 
 /// The state of a run between turns. An older SDK drops it, and leaves a run that has seen all of its outcomes.
@@ -222,9 +228,14 @@ impl Journal {
         workflow: &str,
         arguments: Box<RawValue>,
     ) -> Self {
-        let (mut random, now_ms) = ([[0; 8]; 5], context.time_ms());
+        let mut random = [[0; 8]; 5];
         entropy::fill(context.seed(), context.next_generator().into(), random.as_flattened_mut());
         let [id, seed @ ..] = random.map(u64::from_le_bytes);
+        Self { id, seed, arguments, ..Self::blank(workflow, context.time_ms()) }
+    }
+
+    /// A running one without an id, a seed or arguments.
+    pub(super) fn blank(workflow: &str, now_ms: u64) -> Self {
         let summary = Summary {
             status: Status::Running,
             workflow: workflow.to_owned(),
@@ -238,14 +249,15 @@ impl Journal {
         let (steps, order, signals, owes_cancel, result, pages, parent) = Default::default();
         Self {
             summary,
-            id,
-            seed,
+            id: 0,
+            seed: [0; 4],
             salting: Salting::Off,
             began_ms: now_ms,
-            arguments,
+            arguments: Box::default(),
             steps,
             order,
             signals,
+            questions: Vec::new(),
             owes_cancel,
             has_earlier: false,
             result,
@@ -253,7 +265,8 @@ impl Journal {
             pages,
             parent,
             former_parent: None,
-            resume: None,
+            resume_from: None,
+            left_in_layout: None,
         }
     }
 
@@ -345,7 +358,7 @@ impl Journal {
         let summary = &mut self.summary;
         (summary.status, summary.ended_ms, summary.cancelling) = (status, Some(now_ms), false);
         summary.held = None;
-        if self.resume.is_some() {
+        if self.resume_from.is_some() {
             (self.turns.is_asked, self.turns.timer_ms) = (false, None);
             return;
         }

@@ -5,6 +5,7 @@ use serde_json::{Value, json, value::RawValue};
 
 use super::entry::{Ending, Entry, Kind};
 use super::journal::{Journal, Problem, Status, Summary};
+use super::questions::find;
 use super::store::{RunId, SUMMARIES, parse, summary_key};
 use crate::mail::Outcome;
 use crate::object::inspect::{PAGE_BYTES, respond};
@@ -72,7 +73,7 @@ impl Run {
 }
 
 impl MessageCx {
-    /// The object's run of this name, if it is running or ended in the last 7 days.
+    /// The object's run or question of this name, if it is running or ended in the last 7 days.
     #[must_use]
     pub fn run(&self, name: &str) -> Option<Run> {
         call::with(|call| call.check(state(name)))?
@@ -81,7 +82,7 @@ impl MessageCx {
 
 /// A run of the running call's object.
 pub fn state(name: &str) -> Result<Option<Run>, Failure> {
-    let journal = call::with(|call| RunId { object: call.object, name }.load(call.reader))?;
+    let journal = call::with(|call| find(call.reader, RunId { object: call.object, name }))?;
     let mut run = journal.as_ref().map(Run::of);
     if let Some(Run { error: Some(error), .. }) = &mut run
         && web::has_visitor()
@@ -216,7 +217,7 @@ pub(crate) fn show(
     }
     let Request { key, name, from, .. } = Request::parse(request)?;
     let run = RunId { object: Address { scope, key: &key }, name: &name };
-    let journal = run.require(context)?;
+    let journal = find(context, run)?.ok_or_else(|| run.unknown())?;
     let (summary, count) =
         (with_hold(context, run, journal.summary.clone())?, journal.step_count());
     let first = from.unwrap_or(count.saturating_sub(SHOWN_STEPS)).min(count);

@@ -258,6 +258,13 @@ impl Journal {
         (self.signals.len() + self.paged(queued), own + self.paged(|pages| pages.signal_bytes))
     }
 
+    /// The number of those that have this name.
+    pub(super) fn kept_count(&self, name: &str) -> usize {
+        let queue = self.pages.as_ref().and_then(|pages| pages.queues.get(name));
+        let own = self.signals.iter().filter(|kept| kept.0 == name).count();
+        own + queue.map_or(0, |(first, next)| (next - first) as usize)
+    }
+
     /// The names of the kept signals. They can repeat.
     pub(super) fn kept_names(&self) -> impl Iterator<Item = &String> {
         let paged = self.pages.iter().flat_map(|pages| pages.queues.keys());

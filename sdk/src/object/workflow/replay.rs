@@ -17,6 +17,7 @@ use super::journal::{CANCELLED, Journal, MAX_VALUE_BYTES};
 use super::keys::Keys;
 use super::moment::{MOMENT, Moment};
 use super::pages::Reader;
+use super::questions::Questions;
 use super::runs::{Code, MAX_RESTARTS};
 use crate::object::{call, json::shown};
 use crate::{Failure, codes};
@@ -84,6 +85,7 @@ pub(super) struct Replay {
     pub(super) calls: BTreeMap<usize, Call>,
     pub(super) waits: Waits,
     pub(super) keys: Keys,
+    pub(super) questions: Questions,
     pub(super) patches: Vec<(usize, String)>,
     /// The patches that the function has asked for.
     pub(super) asked_patches: Vec<String>,
@@ -144,6 +146,7 @@ impl Replay {
             calls,
             waits,
             keys,
+            questions: Questions::default(),
             patches,
             asked_patches,
             cancellation,
@@ -282,7 +285,7 @@ impl Replay {
             decision.letters.extend(letter);
         }
         self.backlog_bytes -= bytes;
-        decision.is_cut |= !self.backlog.is_empty();
+        decision.is_cut |= self.give_answers(&mut decision) || !self.backlog.is_empty();
         if !decision.is_cut && matches!(self.end, Some(End::Restart(_))) {
             decision.is_cut = self.hand_over(&mut decision);
         }

@@ -3,13 +3,10 @@
 //! **Invariant:** only a step that had no effect is taken back, and only if no step has begun since the function saw
 //! its outcome. So nothing is done twice, and no run goes on as if its clean-up had not happened.
 
-use std::cell::Cell;
-
-use serde::{Deserialize, Serialize};
-
 use super::children::Parent;
-use super::entry::Ending;
+use super::entry::{Ending, Entry};
 use super::journal::{Journal, Resend, Status};
+use super::pages::Writer;
 use super::replay::Replay;
 use super::runs::{Next, on_event};
 use super::store::RunId;
@@ -18,26 +15,6 @@ use crate::{Context, Failure};
 
 /// The outcomes, from the first failure on, among which one command looks for steps to send again.
 const MAX_REOPENED: usize = 256;
-
-thread_local! {
-    /// That of the running plugin.
-    pub(in crate::object) static LAYOUT: Cell<u32> = const { Cell::new(1) };
-}
-
-/// What a failed run keeps in order to be resumed.
-#[derive(Deserialize, Serialize)]
-pub(super) struct Resume {
-    /// No step began after the function had seen the outcome at this position of the order.
-    from: usize,
-    /// Steps between layouts convert nothing but the result of an ended run.
-    layout: u32,
-}
-
-impl Resume {
-    pub(super) fn new(from: usize) -> Self {
-        Self { from, layout: LAYOUT.get() }
-    }
-}
 
 impl Replay {
     /// Precedes each outcome that the function sees.
@@ -92,35 +69,37 @@ pub(super) fn for_parent<O: Methods>(
 }
 
 fn resume(context: &Context<'_>, run: RunId<'_>, journal: &mut Journal) -> Result<(), Failure> {
-    let Some(Resume { from, layout }) = journal.resume.take() else {
+    let Some(from) = journal.resume_from.take() else {
         let reason = "it was cancelled or dropped, or it failed under a module of SDK 0.3 or \
                       earlier; start a new run";
         return Err(refusal(run, reason));
     };
-    if layout != LAYOUT.get() {
-        let reason =
-            format!("its values have the layout {layout}; activate a version with that layout");
+    if let Some(layout) = journal.left_in_layout {
+        let reason = format!(
+            "a step could not convert its values from the layout {layout}; activate a version with \
+             that layout, or start a new run"
+        );
         return Err(refusal(run, &reason));
     }
     let at = run.writer(context);
     let place = journal.unpage_order(at.reader(), from)?;
     for (count, step) in journal.order.split_off(place).into_iter().enumerate() {
-        let mut is_child = false;
+        let mut has_child = false;
         let is_reopened = count < MAX_REOPENED
             && journal.change(at, step, |entry| {
                 let had_no_effect =
                     matches!(entry.end, Some((_, Ending::Refused(..) | Ending::Cancelled)));
                 let is_reopened = had_no_effect && !entry.is_wait();
+                has_child = entry.is_child && !entry.lacks_child;
                 if is_reopened {
                     (entry.end, entry.tried, entry.is_long) = (None, None, false);
-                    entry.is_stopped = false;
+                    (entry.is_stopped, entry.lacks_child) = (false, false);
                 }
-                is_child = entry.is_child;
                 is_reopened
             })?;
         if is_reopened {
             journal.turns.trapped.insert(step, Resend::Due);
-            journal.turns.resumed_children.extend(is_child.then_some(step));
+            journal.turns.resumed_children.extend(has_child.then_some(step));
         } else {
             journal.order.push(step);
         }
@@ -135,6 +114,21 @@ fn resume(context: &Context<'_>, run: RunId<'_>, journal: &mut Journal) -> Resul
 }
 
 impl Journal {
+    /// Notes that the message of a pending step had no effect. If that was to start a child, a resumed run starts it.
+    pub(super) fn note_unstarted(
+        &mut self,
+        at: Writer<'_, '_>,
+        step: usize,
+    ) -> Result<(), Failure> {
+        let is_start = !self.turns.resumed_children.contains(&step);
+        let note = |entry: &mut Entry| {
+            let is_meant = is_start && entry.is_child && entry.is_pending();
+            entry.lacks_child |= is_meant;
+            is_meant
+        };
+        self.change(at, step, note).map(drop)
+    }
+
     /// Takes back the last steps if their methods have trapped, and says whether there were any. The version that
     /// began them may be the only one that has them.
     pub(super) fn drop_trapped_steps(&mut self) -> bool {

@@ -119,22 +119,29 @@ pub fn start(name: &str, workflow: &str, arguments: &str) -> Result<(), Failure>
 
 /// Gives a run a signal with a JSON value, unless it has ended.
 pub fn signal(name: &str, signal: &str, value: &str) -> Result<bool, Failure> {
+    change(name, |journal| keep_signal(journal, name, signal, value))
+}
+
+pub(super) fn keep_signal(
+    journal: &mut Journal,
+    name: &str,
+    signal: &str,
+    value: &str,
+) -> Result<(), Failure> {
     check_len("a signal's name", signal, MAX_NAME_BYTES)?;
     check_len("the JSON of a signal's value", value, MAX_VALUE_BYTES)?;
-    change(name, |journal| {
-        journal.signals.push((signal.to_owned(), value.to_owned()));
-        journal.turns.counts.signals += 1;
-        let (count, bytes) = journal.kept();
-        if count > MAX_SIGNALS || bytes > MAX_RUN_BYTES {
-            let message = format!(
-                "the run {:?} keeps at most {MAX_SIGNALS} signals of {MAX_RUN_BYTES} bytes in all: \
+    journal.signals.push((signal.to_owned(), value.to_owned()));
+    journal.turns.counts.signals += 1;
+    let (count, bytes) = journal.kept();
+    if count > MAX_SIGNALS || bytes > MAX_RUN_BYTES {
+        let message = format!(
+            "the run {:?} keeps at most {MAX_SIGNALS} signals of {MAX_RUN_BYTES} bytes in all: \
                  try again when it has taken some",
-                json::shown(name)
-            );
-            return Err(Error::named(ErrorKind::Exhausted, "too_many_signals", message).into());
-        }
-        Ok(())
-    })
+            json::shown(name)
+        );
+        return Err(Error::named(ErrorKind::Exhausted, "too_many_signals", message).into());
+    }
+    Ok(())
 }
 
 /// Asks a run to stop, unless it has ended.
@@ -145,7 +152,8 @@ pub fn cancel(name: &str) -> Result<bool, Failure> {
     })
 }
 
-fn change(
+/// Changes a run of the running call's object, unless it has ended.
+pub(super) fn change(
     name: &str,
     change: impl FnOnce(&mut Journal) -> Result<(), Failure>,
 ) -> Result<bool, Failure> {
@@ -305,6 +313,10 @@ fn on_answer(
             journal.hold(context.time_ms(), &cause);
             journal.turns.trapped.insert(step, Resend::Waiting);
             return Ok(Some(if is_stopped { Next::Turn } else { Next::Rest }));
+        }
+        Outcome::Refused(refused) if entry.is_child => {
+            journal.note_unstarted(run.writer(context), step)?;
+            Outcome::Refused(refused).into()
         }
         outcome => outcome.into(),
     };

@@ -106,14 +106,16 @@ impl RunId<'_> {
     }
 
     pub(super) fn require(self, context: &QueryContext<'_>) -> Result<Journal, Failure> {
-        self.load(context)?.ok_or_else(|| {
-            let message = format!(
-                "{} has no run {:?}; one that has ended is kept for 7 days",
-                self.object,
-                json::shown(self.name)
-            );
-            Error::named(ErrorKind::NotFound, "unknown_run", message).into()
-        })
+        self.load(context)?.ok_or_else(|| self.unknown())
+    }
+
+    pub(super) fn unknown(self) -> Failure {
+        let message = format!(
+            "{} has no run {:?}; one that has ended is kept for 7 days",
+            self.object,
+            json::shown(self.name)
+        );
+        Error::named(ErrorKind::NotFound, "unknown_run", message).into()
     }
 
     pub(super) fn put(self, context: &Context<'_>, journal: &mut Journal) -> Result<(), Failure> {

@@ -6,7 +6,7 @@ mod shard;
 
 use std::cell::RefCell;
 
-use raft_kv_sdk::object::workflow::{StepError, Winner, Workflow, all, race};
+use raft_kv_sdk::object::workflow::{Status, StepError, Winner, Workflow, all, race};
 use raft_kv_sdk::{Random, prelude::*};
 use serde_json::{Value, json};
 
@@ -51,6 +51,12 @@ impl Player {
 
     pub fn give(&mut self, cx: &Cx, value: u32) -> bool {
         cx.signal("run", "value", value)
+    }
+
+    /// The same as a question, whose name it gives.
+    pub fn ask(&mut self, cx: &Cx, value: u32) -> Option<String> {
+        let is_running = cx.run("run")?.status() == Status::Running;
+        is_running.then(|| cx.ask("run", "value", value))
     }
 
     pub fn stop(&mut self, cx: &Cx) -> bool {
@@ -192,7 +198,7 @@ fn a_drawn_program_cleans_up_and_ends_alike_with_and_without_its_instance() {
             [&outcome, &play(seed, &rounds, false)].map(|it| format!("{it:#?}"));
         let difference = cached.lines().zip(replayed.lines()).find(|(one, other)| one != other);
         assert_eq!(difference, None, "seed {seed}");
-        let Outcome { runs, effects, signals, is_stopped, is_restored } = outcome;
+        let Outcome { runs, effects, signals, questions, is_stopped, is_restored } = outcome;
         let lines =
             |run: &Value| serde_json::from_value::<Vec<String>>(run["result"].clone()).unwrap();
         let seen = Vec::from_iter(runs.values().flat_map(lines));
@@ -201,6 +207,12 @@ fn a_drawn_program_cleans_up_and_ends_alike_with_and_without_its_instance() {
         assert!(
             values.iter().copied().eq(0..values.len() as u32) && values.len() as u32 <= signals
         );
+        for (value, end) in questions {
+            let is_taken = values.contains(&value);
+            let expected =
+                if is_taken { json!(["done", null]) } else { json!(["failed", "unanswered"]) };
+            assert_eq!(end, expected, "seed {seed}, question {value}");
+        }
         assert_eq!(numbers(&seen, "entered "), numbers(&effects, "left "), "seed {seed}");
         for run in runs.values() {
             let is_rejected = lines(run).last().unwrap().starts_with("Err(Cancelled)");

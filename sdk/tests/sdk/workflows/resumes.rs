@@ -57,6 +57,10 @@ macro_rules! version {
                     cx.forget("run")
                 }
 
+                pub fn free_report(&mut self, cx: &Cx) -> bool {
+                    cx.forget("report")
+                }
+
                 pub fn sign(&mut self, cx: &Cx) {
                     cx.signal("run", "signed", ());
                 }
@@ -256,6 +260,20 @@ fn only_its_own_parent_reuses_the_name_of_an_ended_child() -> Result {
         assert_eq!(accepted(&api), "/charge/mail".repeat(3));
     }
     assert_eq!(run(&mut plans, "b")["error"]["name"], "run_exists");
+    Ok(())
+}
+
+#[test]
+fn a_child_whose_start_was_refused_begins_when_its_parent_is_resumed() -> Result {
+    let (mut plans, api) = plans::<good::Plan>(json!({}));
+    for key in ["a", "b"] {
+        plans.at(key).begin("nightly".into())?;
+        plans.deliver()?;
+    }
+    assert_eq!(resume(&mut plans, "b")?["error"]["name"], "run_exists");
+    assert!(plans.at("shared").free_report()?);
+    assert_eq!(resume(&mut plans, "b")?["status"], "done");
+    assert_eq!(accepted(&api), "/charge/mail".repeat(6));
     Ok(())
 }
 

@@ -89,6 +89,9 @@ pub fn functions(ctx: Ctx<'_>) -> Result<Object<'_>> {
         "signal" => |name: String, signal: String, json: String| {
             answered(workflow::signal(&name, &signal, &json))
         },
+        "ask" => |name: String, signal: String, json: String| {
+            answered(workflow::ask(&name, &signal, &json))
+        },
         "cancel" => |name: String| answered(workflow::cancel(&name)),
         "forget" => |name: String| answered(workflow::forget(&name)),
         "state" => |name: String| answered(workflow::state(&name)),
@@ -105,6 +108,11 @@ pub fn functions(ctx: Ctx<'_>) -> Result<Object<'_>> {
             number(workflow::wait(&signal, due_ms.map(|due_ms| due_ms as u64)))
         },
         "until" => |due_ms: Option<f64>| number(workflow::until(due_ms.map(|due_ms| due_ms as u64))),
+        "isAsked" => |step: i32| workflow::is_asked(step as usize),
+        "answer" => |step: i32, parts: Vec<String>| match end(parts) {
+            Ok(end) => end.into_iter().for_each(|end| workflow::answer(step as usize, end)),
+            Err(failure) => workflow::fault(failure),
+        },
         "release" => |step: i32| workflow::release(step as usize),
         "listen" => |step: i32, who: usize| {
             workflow::listen(step as usize, [Listener::Absent, Listener::Awaiting, Listener::Handler][who]);

@@ -18,7 +18,8 @@ export type Shield = 0 | 1 | 2;
 
 interface Runs {
   start(name: string, workflow: string, values: string): Answered;
-  signal(name: string, signal: string, value: string): Answered;
+  signal: (name: string, signal: string, value: string) => Answered;
+  ask: Runs["signal"];
   cancel(name: string): Answered;
   forget(name: string): Answered;
   state(name: string): Answered;
@@ -33,6 +34,10 @@ interface Runs {
   /** Ends the last kind, whose condition is true. */
   release(step: number): void;
   listen(step: number, listener: Listener): void;
+  /** Whether the signal that a step has taken awaits an answer. */
+  isAsked(step: number): boolean;
+  /** Gives that answer, in the form of a run's end. */
+  answer(step: number, end: string[]): void;
   patched(name: string): boolean;
   /** These seven are in the SDK's `cancellation.rs`. */
   ignoreCancel(): boolean;

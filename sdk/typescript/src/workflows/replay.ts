@@ -27,6 +27,8 @@ export interface Definition extends Signature {
   /** Its name after that of its added type. */
   qualified: string;
   signals: Map<string, Check>;
+  /** That of an answer to a question. */
+  any: Check;
 }
 
 /** How a step's answer is read. A check stands for JSON. */
@@ -56,6 +58,14 @@ const resolvers: Pick<Pending, "resolve" | "reject"> = { resolve() {}, reject() 
 function keepResolvers(resolve: Pending["resolve"], reject: Pending["reject"]): void {
   resolvers.resolve = resolve;
   resolvers.reject = reject;
+}
+
+/** Passes the refusal of a signal's value on to its sender too, if that awaits an answer. */
+function refusing(step: number, reject: Pending["reject"]): Pending["reject"] {
+  return (error) => {
+    if (error instanceof StepRefused) runs.answer(step, ["failed", error.code, error.message.toWellFormed()]);
+    reject(error);
+  };
 }
 
 export class Replay {
@@ -185,10 +195,12 @@ export class Replay {
     this.hasHandlers = true;
     const take = async (value: unknown): Promise<void> => {
       try {
-        await handler(value);
+        const result = await handler(value);
+        if (runs.isAsked(step)) runs.answer(step, this.answerOf(result));
       } catch (thrown) {
         // Nothing awaits a handler, so an error has no way to the workflow's `catch` and `finally`.
-        if (!(thrown instanceof Cancelled)) runs.hold(`the handler of ${what} threw: ${explain(thrown)}`);
+        if (runs.isAsked(step) && !isBug(thrown)) runs.answer(step, this.failure(thrown));
+        else if (!(thrown instanceof Cancelled)) runs.hold(`the handler of ${what} threw: ${explain(thrown)}`);
       }
     };
     const begin = (value: unknown): void => {
@@ -204,13 +216,20 @@ export class Replay {
       use(value as never);
     };
     const [resolve, reject] = [then(begin), then(({ message }: Error) => host.log(1, message))];
-    this.expect(step, { what, reading, isWait: true, resolve, reject });
+    this.expect(step, { what, reading, isWait: true, resolve, reject: refusing(step, reject) });
     runs.listen(step, 2);
   }
 
   private waiting(step: number, make: (resolve: Pending["resolve"], reject: Pending["reject"]) => Pending): Wait {
     const frame = branches.current;
-    const wait = new Wait((resolve, reject) => this.expect(step, { ...make(resolve, reject), frame }));
+    const wait = new Wait((resolve, reject) => {
+      // A question that no handler takes has only the answer that it has arrived.
+      const take = (value: unknown): void => {
+        if (runs.isAsked(step)) runs.answer(step, ["done", "null"]);
+        resolve(value);
+      };
+      this.expect(step, { ...make(take, refusing(step, reject)), frame });
+    });
     wait.step = step;
     return wait;
   }
@@ -308,6 +327,15 @@ export class Replay {
       }
     }
     if (!this.end) resolve(value);
+  }
+
+  /** A handler may return anything, since only a question reads its result. */
+  private answerOf(result: unknown): End {
+    try {
+      return ["done", encode(this.definition.any, result ?? null, "the answer")];
+    } catch (thrown) {
+      return ["failed", "internal", explain(thrown).toWellFormed()];
+    }
   }
 
   private misfit(what: string, problem: string): void {

@@ -30,7 +30,7 @@ export interface Workflow {
     name: string,
     options: { timeout: number | Date },
   ): Promise<([Value] extends [void] ? true : Value) | undefined>;
-  /** Calls the handler with every value of this signal, whatever the workflow is awaiting. */
+  /** Calls the handler with every value of this signal, whatever the workflow is awaiting. Its result answers `cx.ask`. */
   onSignal<Value = void>(name: string, handler: (value: Value) => unknown): void;
   /** Waits until the condition holds. It gives false after the timeout, a delay in milliseconds or a time. */
   until(condition: () => boolean, timeout?: number | Date): Promise<boolean>;
@@ -124,6 +124,11 @@ export interface RunControl {
   ): void;
   /** Gives a value to the run's `wf.signal(signal)`, now or when it gets there. False if the run has ended. */
   signal(name: string, signal: string, value?: unknown): boolean;
+  /**
+   * Gives the run a signal that it answers, and returns the question's name. `cx.run` and clients read that as a run,
+   * whose result is that of the handler in `wf.onSignal`. It refuses with `run_ended` if the run has ended.
+   */
+  ask(name: string, signal: string, value?: unknown): string;
   /** Has all of the run's steps but its clean-up reject with `Cancelled`. False if the run has ended. */
   cancel(name: string): boolean;
   /** Removes an ended run, so that its name can be started again. False if the run is running or unknown. */

@@ -18,6 +18,8 @@ struct State {
     /// A letter for a turn of each run.
     turns: BTreeMap<String, Letter>,
     signals: u32,
+    /// The values of the signals that are questions, with their names.
+    questions: Vec<(u32, String)>,
     /// The runs that have accepted a cancellation.
     stopped: BTreeSet<String>,
 }
@@ -28,6 +30,8 @@ pub struct Outcome {
     pub effects: Vec<String>,
     /// The accepted signals.
     pub signals: u32,
+    /// The values of the questions among them, with their statuses and errors.
+    pub questions: Vec<(u32, Value)>,
     pub is_stopped: bool,
     pub is_restored: bool,
 }
@@ -48,6 +52,11 @@ fn nonce() -> u64 {
 
 fn run_of(letter: &Letter) -> String {
     String::from_utf8_lossy(&letter.token).rsplit('/').next().unwrap().to_owned()
+}
+
+fn show(shard: &mut Shard, name: &str) -> Value {
+    let shown = shard.inspect(format!(r#"$run {{"key":"p","name":"{name}"}}"#).as_bytes());
+    serde_json::from_slice(&shown).unwrap()
 }
 
 fn is_request(letter: &Letter) -> bool {
@@ -76,10 +85,15 @@ pub fn play(seed: u8, rounds: &[Op], is_cached: bool) -> Outcome {
             is_restored = true;
         }
         if let Some(runs) = game.step() {
-            let State { mut shard, signals, stopped, .. } = game.state;
+            let State { mut shard, signals, stopped, questions, .. } = game.state;
             assert!(!shard.rows.keys().any(|key| key[0] == 0x0e), "seed {seed}: a row is left");
             let effects = serde_json::from_str(&shard.call("effects {}")).unwrap();
+            let questions = Vec::from_iter(questions.into_iter().map(|(value, name)| {
+                let question = show(&mut shard, &name);
+                (value, json!([question["status"], question["error"]["name"]]))
+            }));
             return Outcome {
+                questions,
                 runs,
                 effects,
                 signals,
@@ -94,10 +108,17 @@ pub fn play(seed: u8, rounds: &[Op], is_cached: bool) -> Outcome {
 impl Game {
     /// Gives the runs once all have ended.
     fn step(&mut self) -> Option<BTreeMap<String, Value>> {
-        let State { shard, answered, signals, stopped, turns } = &mut self.state;
+        let State { shard, answered, signals, questions, stopped, turns } = &mut self.state;
         match self.random.below(41) {
             0..=16 if !shard.sent.is_empty() => self.deliver(),
             17..=35 if !answered.is_empty() => self.call_back(),
+            36 if *signals % 3 > 0 && questions.len() < 256 => {
+                let name = shard.call(&format!(r#"ask {{"value":{signals}}}"#));
+                if let Some(name) = serde_json::from_str(&name).unwrap() {
+                    questions.push((*signals, name));
+                    *signals += 1;
+                }
+            }
             36 => {
                 let answer = shard.call(&format!(r#"give {{"value":{signals}}}"#));
                 *signals += u32::from(answer == "true");
@@ -140,11 +161,7 @@ impl Game {
 
     fn runs(&mut self) -> BTreeMap<String, Value> {
         let State { shard, turns, .. } = &mut self.state;
-        let show = |name: &String| {
-            let shown = shard.inspect(format!(r#"$run {{"key":"p","name":"{name}"}}"#).as_bytes());
-            (name.clone(), serde_json::from_slice(&shown).unwrap())
-        };
-        turns.keys().map(show).collect()
+        turns.keys().map(|name| (name.clone(), show(shard, name))).collect()
     }
 
     fn deliver(&mut self) {
