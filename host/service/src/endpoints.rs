@@ -25,10 +25,7 @@ use raft_kv_sdk::http::{
     calls::{Again, Attempts, End},
 };
 use raft_kv_topology::mail::{Letter, Outcome};
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::{self, sleep_until},
-};
+use tokio::time::sleep_until;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Entries, KeyspaceId};
@@ -47,8 +44,6 @@ pub mod calls {
 const MAX_CALLS: usize = 256;
 /// Of those, the ones that a keyspace with a hanging endpoint leaves to others.
 const RESERVED_CALLS: usize = 32;
-/// The answers of up to 2 MiB that a node is receiving or settling for workflows' steps.
-const LONG_ANSWERS: usize = 32;
 /// The calls in memory that wait for a grant or for their endpoint's definition.
 const CLOSED_CALLS: usize = 8192;
 /// A keyspace's first attempts queue in this many lines.
@@ -64,7 +59,6 @@ pub struct Endpoints {
     hashed: Mutex<Arc<Entries>>,
     places: Arc<Places>,
     closed: Arc<Room>,
-    long_answers: Arc<Semaphore>,
 }
 
 #[derive(Clone)]
@@ -117,8 +111,7 @@ impl Default for Endpoints {
         let places = Arc::new(Places::new(MAX_CALLS, Reserve::ForKeyspaces(RESERVED_CALLS)));
         let closed = Arc::<Room>::default();
         closed.resize(CLOSED_CALLS);
-        let long_answers = Arc::new(Semaphore::new(LONG_ANSWERS));
-        Self { by_name: Mutex::default(), hashed: Mutex::default(), places, closed, long_answers }
+        Self { by_name: Mutex::default(), hashed: Mutex::default(), places, closed }
     }
 }
 
@@ -201,8 +194,7 @@ impl Endpoints {
         let at_node = Arc::clone(&self.places).take(ticket).await;
         // A reload may have changed or removed it meanwhile.
         let endpoint = self.entry(name)?.endpoint;
-        let long_answers = Arc::clone(&self.long_answers);
-        Ok(Turn { endpoint, start, _at_node: at_node, at_endpoint, long_answers, memory: None })
+        Ok(Turn { endpoint, start, _at_node: at_node, at_endpoint })
     }
 
     fn entry(&self, name: &str) -> Result<Entry, String> {
@@ -222,18 +214,16 @@ pub(super) struct Turn {
     start: Option<(Place, Arc<Load>, Instant)>,
     _at_node: Place,
     at_endpoint: Place,
-    long_answers: Arc<Semaphore>,
-    memory: Option<OwnedSemaphorePermit>,
 }
 
 impl Turn {
-    /// `clock` gives the Unix time in milliseconds. A step's long answer comes with the right to its memory.
+    /// `clock` gives the Unix time in milliseconds.
     pub(super) async fn call(
         mut self,
         letter: &Letter,
         attempts: &mut Attempts,
         clock: impl Fn() -> u64,
-    ) -> Result<(Outcome, Option<OwnedSemaphorePermit>), Again> {
+    ) -> Result<Outcome, Again> {
         let result = self.attempt(letter, attempts, &clock).await.or_else(|again| {
             let Endpoint { name, settings, .. } = &*self.endpoint;
             self.at_endpoint.failing_until = Some(Instant::now() + 2 * settings.timeout);
@@ -241,7 +231,7 @@ impl Turn {
         });
         let result = result.map(answer::outcome_of);
         counters::count(&self.endpoint.name, result.as_ref().ok());
-        result.map(|outcome| (outcome, self.memory))
+        result
     }
 
     async fn attempt(
@@ -264,19 +254,10 @@ impl Turn {
         let client =
             endpoint.client().map_err(|error| attempts.note_silence(error, false, clock()))?;
         let span = trace::begin(&letter.trace, &endpoint.name, request.headers_mut());
-        let room =
-            async { self.memory = Arc::clone(&self.long_answers).acquire_owned().await.ok() };
-        let answer = async {
-            let (response, room) = (client.execute(request).await?, letter.is_step.then_some(room));
-            answer::read(response, endpoint, decodes, room).await
-        };
-        // The request's own time-out comes first, but is not noticed while the answer waits for room.
-        let answer = time::timeout(timeout + Duration::from_secs(1), answer).await;
-        trace::end(span, answer.iter().flatten().next().map(|answer| answer.status()));
-        let Ok(answer) = answer else {
-            let error = format!("its long answer waited in vain behind {LONG_ANSWERS} others");
-            return Err(attempts.note_silence(error, true, clock()));
-        };
+        let answer =
+            async { answer::read(client.execute(request).await?, endpoint, decodes).await };
+        let answer = answer.await;
+        trace::end(span, answer.as_ref().ok().map(|answer| answer.status()));
         match answer {
             Ok(answer) => attempts.judge(&answer, &endpoint.settings, clock()),
             Err(error) if error.is_timeout() => {

@@ -128,7 +128,7 @@ pub mod __private {
     pub use super::executor::{Start, arguments, drive, in_method, json};
     pub use super::handle::{Awaited, Child, HasWorkflows};
     pub use super::listing::{Run, state};
-    pub use super::moment::{fill_random, is_bound, is_replaying};
+    pub use super::moment::{fill_random, is_replaying, lets_bugs_pass};
     pub use super::names::forget;
     pub use super::questions::{answer, ask, is_asked};
     pub use super::replay::{blame, bug, fault, mismatch, resumable};

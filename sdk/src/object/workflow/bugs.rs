@@ -39,9 +39,8 @@ pub(in crate::object) struct Witness {
 }
 
 impl Witness {
-    /// Code that is being replayed has handled its errors already.
     pub(in crate::object) fn of(message: &str) -> Self {
-        let is_new = MOMENT.get().is_some_and(|moment| !moment.is_bound);
+        let is_new = MOMENT.get().is_some_and(|moment| !moment.lets_bugs_pass);
         let message = is_new.then(|| Arc::new(message.to_owned()));
         MADE.with_borrow_mut(|made| made.extend(message.as_ref().map(Arc::downgrade)));
         Self { _message: message }

@@ -264,7 +264,8 @@ pub fn lingers() -> bool {
 pub fn restart() -> bool {
     with(|replay| {
         let seen = Some(replay.seen);
-        let is_final = !replay.is_bound() || replay.turn().journal.turns.restarted_at == seen;
+        let is_final =
+            !replay.has_older_rules() || replay.turn().journal.turns.restarted_at == seen;
         replay.cancellation.restarted_at = seen.filter(|_| is_final);
         is_final
     })

@@ -274,6 +274,7 @@ pub fn listen(step: usize, listener: Listener) {
 pub fn release(step: usize) {
     with(|replay| {
         replay.note_end(step, false);
+        replay.note_action();
         if replay.waits.remove(step).is_some() {
             replay.waits.released.push(step);
         }

@@ -133,6 +133,7 @@ impl<T> Drop for Step<T> {
     fn drop(&mut self) {
         if !self.is_taken {
             listen(self.number, Listener::Absent);
+            questions::abandon(self.number);
             if TASK.with_borrow(|task| task.wakers.contains_key(&self.number)) {
                 replay::attempt(|replay| replay.check_abandoned(self.number));
             }
@@ -185,7 +186,7 @@ impl<T> Question<T> {
 
 impl<T> Drop for Question<T> {
     fn drop(&mut self) {
-        questions::answer(self.step, questions::unanswered("its run dropped it without an answer"));
+        questions::abandon(self.step);
     }
 }
 

@@ -283,7 +283,9 @@ impl Journal {
             || self.parent.is_some()
             || !self.turns.trapped.is_empty()
             || self.steps.iter().any(Entry::is_new_kind);
-        let is_newer = self.salting == Salting::Used;
+        let is_newer = self.salting == Salting::Used
+            || !self.questions.is_empty()
+            || self.steps.iter().any(|entry| entry.is_asked);
         let seal = if is_newer { Some(Kind::NewerSeal) } else { is_new.then_some(Kind::Seal) };
         self.steps.extend(seal.filter(|_| self.is_running()).map(|kind| Entry::new(kind, "")));
         let mut row = Vec::with_capacity(1024);
@@ -294,6 +296,11 @@ impl Journal {
 
     pub(super) fn is_running(&self) -> bool {
         self.summary.status == Status::Running
+    }
+
+    /// Whether an older SDK has written it. That lets a function go on after a bug, and after `wf.restart`.
+    pub(super) fn is_from_older_sdk(&self) -> bool {
+        self.salting == Salting::Off
     }
 
     pub(super) fn needs_turn(&self) -> bool {

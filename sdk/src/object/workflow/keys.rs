@@ -89,11 +89,10 @@ impl Journal {
             let arguments = [self.arguments.get().as_bytes()];
             let gist = gist::of(&arguments, self.began_ms, &Drawn::default());
             seed = whole(cause.derive(0, u64::MAX), cause::scramble(secret, gist, u64::MAX));
-            self.salting = Salting::On;
         } else {
             entropy::fill(bytes(old.seed), u64::MAX, &mut seed);
         }
-        self.seed = words(seed);
+        (self.seed, self.salting) = (words(seed), Salting::On);
     }
 
     /// What a signal adds to the run's salt, or 0. Its step stores that, since a layout step can convert its value.

@@ -17,7 +17,9 @@ use crate::{Failure, MAX_KEY_LEN, QueryContext, Response, codes, http};
 
 /// `$run` shows this much of each step's outcome.
 const SHOWN_BYTES: usize = 2048;
-/// And this many steps.
+/// A response's headers and that part of its body lie within this. A copy of all would take too much fuel.
+const DECODED_BYTES: usize = 64 << 10;
+/// `$run` shows this many steps.
 const SHOWN_STEPS: usize = 200;
 const HELD: &str = "held";
 /// The errors of a run whose text no visitor gets: that of the status 500, and JavaScript's own exceptions.
@@ -242,7 +244,8 @@ fn step(mut entry: Entry, run_ended_ms: Option<u64>) -> Value {
     let is_pending = entry.is_pending();
     let Entry { kind, target, method, started_ms, due_ms, end, is_child, tried, .. } = entry;
     let ((ended_ms, ending), (attempts, last_error)) = (end.unzip(), tried.unzip());
-    let data = |data: &[u8]| match (kind == Kind::Http).then(|| http::Response::decode(data)) {
+    let decode = |data: &[u8]| http::Response::decode(&data[..data.len().min(DECODED_BYTES)]);
+    let data = |data: &[u8]| match (kind == Kind::Http).then(|| decode(data)) {
         Some(Ok(response)) => json!({ "status": response.status, "body": excerpt(&response.body) }),
         _ => excerpt(data),
     };

@@ -16,7 +16,7 @@ pub(super) struct Moment {
     /// The outcomes so far in its upper half, and the draws since the last one in its lower half.
     pub(super) stream: u64,
     pub(super) is_replaying: bool,
-    pub(super) is_bound: bool,
+    pub(super) lets_bugs_pass: bool,
 }
 
 pub(crate) fn time_ms() -> Option<u64> {
@@ -28,9 +28,9 @@ pub fn is_replaying() -> bool {
     MOMENT.get().is_some_and(|moment| moment.is_replaying)
 }
 
-/// Whether the journal may depend on what a workflow's running code does, so that a bug in it must pass.
-pub fn is_bound() -> bool {
-    MOMENT.get().is_some_and(|moment| moment.is_bound)
+/// Whether an older SDK may have recorded what follows from a bug in a workflow's running code.
+pub fn lets_bugs_pass() -> bool {
+    MOMENT.get().is_some_and(|moment| moment.lets_bugs_pass)
 }
 
 /// Draws a workflow's random bytes. Outside of one it gives `false`.

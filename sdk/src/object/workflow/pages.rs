@@ -181,10 +181,12 @@ impl Journal {
         Ok(position - first)
     }
 
-    /// Removes the last step, which has no outcome. The next step replaces its page.
-    pub(super) fn pop_step(&mut self) {
-        if self.steps.pop().is_none() {
-            self.pages.iter_mut().for_each(|pages| pages.steps -= 1);
+    /// Removes the steps from this one on, which have no outcomes. The next steps replace their pages.
+    pub(super) fn truncate_steps(&mut self, count: usize) {
+        self.steps.truncate(count.saturating_sub(self.paged(|pages| pages.steps)));
+        if let Some(pages) = &mut self.pages {
+            pages.steps = pages.steps.min(count);
+            pages.patches.retain(|(step, _)| *step < count);
         }
     }
 

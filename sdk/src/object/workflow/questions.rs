@@ -1,7 +1,7 @@
 //! Questions: signals that a run answers. Each has a name, under which it reads as a run whose result is the answer.
 //!
 //! An open question is only an item in its run's journal, so the end of that run has nothing to clean up. An answer
-//! is an ended journal without a summary, which no list shows and no canary counts. The decision that stores the
+//! is an ended journal without a summary, so no list of runs shows it and no canary counts it. The decision that stores the
 //! run's progress stores the answer too.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -61,8 +61,7 @@ fn name_of(run: &str, id: u64) -> String {
     format!("{run}{MARK}{id:016x}")
 }
 
-/// The end of a question that its run has left without an answer.
-pub(super) fn unanswered(message: &str) -> End {
+fn unanswered(message: &str) -> End {
     End::Failed { name: UNANSWERED.to_owned(), message: message.to_owned() }
 }
 
@@ -213,10 +212,22 @@ pub fn is_asked(step: usize) -> bool {
     try_with(|replay| replay.questions.asked.contains_key(&step)) == Some(true)
 }
 
+/// Ends the question that a step has taken, if it is open. That says nothing of the run's steps.
+pub(super) fn abandon(step: usize) {
+    try_with(|replay| {
+        if let Some(Some(id)) = replay.questions.asked.remove(&step) {
+            let end = unanswered("its run dropped it without an answer");
+            replay.questions.answers.push_back((id, end));
+        }
+    });
+}
+
 /// Answers the signal that a step has taken, if that is a question without an answer.
 pub fn answer(step: usize, end: End) {
     try_with(|replay| {
-        let Some(Some(id)) = replay.questions.asked.remove(&step) else { return };
+        let Some(id) = replay.questions.asked.remove(&step) else { return };
+        replay.note_action();
+        let Some(id) = id else { return };
         let end = match end {
             End::Done(json) if json.len() > MAX_VALUE_BYTES => End::Failed {
                 name: "answer_too_large".to_owned(),

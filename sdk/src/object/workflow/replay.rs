@@ -312,12 +312,23 @@ impl Replay {
         self.is_replaying() && (!is_open || self.next_recorded().is_some())
     }
 
+    /// Whether the running code may have gone past a bug or a restart, with steps that are recorded.
+    pub(super) fn has_older_rules(&self) -> bool {
+        self.turn().journal.is_from_older_sdk() && self.is_bound()
+    }
+
     /// Gives the function the time and the random numbers that follow its latest outcome.
     pub(super) fn set_moment(&mut self, time_ms: u64) {
         self.time_ms = self.time_ms.max(time_ms);
         let (seed, stream) = (self.turn().journal.seed, (self.seen as u64) << 32);
-        let (is_replaying, is_bound) = (self.is_replaying(), self.is_bound());
-        MOMENT.set(Some(Moment { time_ms: self.time_ms, seed, stream, is_replaying, is_bound }));
+        let (is_replaying, lets_bugs_pass) = (self.is_replaying(), self.has_older_rules());
+        MOMENT.set(Some(Moment {
+            time_ms: self.time_ms,
+            seed,
+            stream,
+            is_replaying,
+            lets_bugs_pass,
+        }));
     }
 
     /// The recorded step that the function has to begin next. It need not ask for a patch again.

@@ -1,12 +1,13 @@
 //! Lets a run go on from the place at which it went wrong.
 //!
-//! **Invariant:** only a step that had no effect is taken back, and only if no step has begun since the function saw
-//! its outcome. So nothing is done twice, and no run goes on as if its clean-up had not happened.
+//! **Invariant:** only a step that had no effect is taken back, and only if the function has not acted since it saw
+//! its outcome, by beginning a step, ending a wait for a condition, or answering a question. So nothing is done twice,
+//! and no run goes on as if its clean-up had not happened.
 
 use super::children::Parent;
-use super::entry::{Ending, Entry};
-use super::journal::{Journal, Resend, Status};
-use super::pages::Writer;
+use super::entry::{Ending, Entry, Kind};
+use super::journal::{Journal, Resend, Status, Turns};
+use super::pages::{Reader, Writer};
 use super::replay::Replay;
 use super::runs::{Next, on_event};
 use super::store::RunId;
@@ -24,7 +25,12 @@ impl Replay {
         }
     }
 
-    /// The position of the first failure since the last step began, or else the end of the order.
+    /// Keeps the failures so far from being taken back, as the beginning of a step does.
+    pub(super) fn note_action(&mut self) {
+        self.first_failure = None;
+    }
+
+    /// The position of the first failure since the function last acted, or else the end of the order.
     pub(super) fn resume_from(&self) -> usize {
         let failure = self.first_failure.filter(|(begun, _)| *begun == self.begun);
         failure.map_or(self.seen, |(_, position)| position)
@@ -129,22 +135,28 @@ impl Journal {
         self.change(at, step, note).map(drop)
     }
 
-    /// Takes back the last steps if their methods have trapped, and says whether there were any. The version that
-    /// began them may be the only one that has them.
-    pub(super) fn drop_trapped_steps(&mut self) -> bool {
-        let before = self.step_count();
-        while let Some((&step, &resend)) = self.turns.trapped.last_key_value()
-            && step + 1 == self.step_count()
-            && resend != Resend::Sent
-            && !self.turns.resumed_children.contains(&step)
-        {
-            self.turns.trapped.remove(&step);
-            self.pop_step();
+    /// Takes back the last steps if their methods have trapped, with the waits among them and the patches before them,
+    /// and says whether there were any. The version that began them may be the only one that has them.
+    pub(super) fn drop_trapped_steps(&mut self, at: Reader<'_, '_>) -> Result<bool, Failure> {
+        let Turns { trapped, resumed_children, .. } = &self.turns;
+        let Some(&first) = trapped.keys().next() else { return Ok(false) };
+        let (count, mut kept) = (self.step_count(), self.step_count());
+        for step in (0..count).rev() {
+            let entry = self.entry(at, step)?;
+            let has_trapped = trapped.get(&step).is_some_and(|resend| *resend != Resend::Sent)
+                && !resumed_children.contains(&step);
+            let is_patch = entry.kind == Kind::Patch;
+            if has_trapped || (is_patch && kept == step + 1 && kept < count) {
+                kept = step;
+            } else if step < first || !(is_patch || (entry.is_wait() && entry.is_pending())) {
+                break;
+            }
         }
-        let has_dropped = self.step_count() < before;
-        if has_dropped {
+        if kept < count {
+            self.turns.trapped.split_off(&kept);
+            self.truncate_steps(kept);
             (self.turns.nonce, self.turns.is_cut) = (self.turns.fresh_nonce(), true);
         }
-        has_dropped
+        Ok(kept < count)
     }
 }

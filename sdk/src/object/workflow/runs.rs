@@ -349,7 +349,7 @@ fn on_decision(
             }
             return Ok(Some(next));
         }
-        (_, Outcome::Refused(_)) if journal.drop_trapped_steps() => {
+        (_, Outcome::Refused(_)) if journal.drop_trapped_steps(run.reader(context))? => {
             journal.turns.is_asked = false;
             return Ok(Some(Next::Turn));
         }

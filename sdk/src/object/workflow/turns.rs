@@ -135,14 +135,18 @@ pub(crate) fn take_turn<O: Methods>(
     let visited = added::scope::<O>(of.as_bytes()).and_then(|scope| {
         let run = RunId { object: Address { scope, key: &key }, name: &name };
         let mut suspended = unpark::<O>(nonce).filter(|_| mode == GO_ON);
-        let journal = match &suspended {
+        let mut journal = match &suspended {
             Some(_) => None,
             None => match run.load(context)?.filter(Journal::is_running) {
                 None => return Ok(respond(NOTHING, "")),
                 journal => journal,
             },
         };
-        if let Some(journal) = &journal {
+        if let Some(journal) = &mut journal {
+            // A version that lacks them would drop them too.
+            if mode == CHECK {
+                journal.drop_trapped_steps(run.reader(context))?;
+            }
             let parked = (mode != CHECK).then(|| unpark::<O>(journal.turns.nonce)).flatten();
             suspended = parked.filter(|replay| replay.suits(journal));
             let is_used = PARKED.with_borrow_mut(|parked| {

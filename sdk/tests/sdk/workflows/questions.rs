@@ -42,7 +42,7 @@ macro_rules! tab {
                             -2 => drop(question),
                             -3 => return wf.restart(sum).await,
                             -4 => question.answer("x".repeat(256 << 10)),
-                            -5 => panic!("a slip"),
+                            -5 => return Err(Error::new(Internal, "a slip")),
                             -6 => {
                                 wf.sleep(hours(1)).await?;
                                 question.answer(sum);

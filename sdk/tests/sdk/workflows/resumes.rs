@@ -33,6 +33,11 @@ macro_rules! version {
                 if slips(wf, "new step") {
                     wf.to::<Plan>(wf.key()).audit().await?;
                 }
+                if slips(wf, "patch and wait") && wf.patched("audit") {
+                    let (audit, rest) = (wf.to::<Plan>(wf.key()).audit(), wf.sleep(days(9)));
+                    audit.await?;
+                    rest.await?;
+                }
                 if slips(wf, "method") {
                     wf.keyspace("other").call::<()>("k", "typo", &()).await?;
                 }
@@ -48,6 +53,8 @@ macro_rules! version {
                         "renew" => cx.start("run").renew(),
                         "ship" => cx.start("run").ship(0),
                         "long" => cx.start("run").ship(70),
+                        "pair" => cx.start("run").pair(),
+                        "asked" => cx.start("run").asked(),
                         "nested" => cx.start("run").nest(2),
                         _ => cx.start("run").nightly(0),
                     }
@@ -59,6 +66,10 @@ macro_rules! version {
 
                 pub fn free_report(&mut self, cx: &Cx) -> bool {
                     cx.forget("report")
+                }
+
+                pub fn pay(&mut self, cx: &Cx) -> String {
+                    cx.ask("run", "pay", ())
                 }
 
                 pub fn sign(&mut self, cx: &Cx) {
@@ -92,6 +103,26 @@ macro_rules! version {
                     if wf.key() == "signed" {
                         wf.signal::<()>("signed").await?;
                     }
+                    Ok(())
+                }
+
+                #[workflow]
+                async fn pair(wf: Workflow) -> Result {
+                    let signed = wf.signal::<()>("signed");
+                    let receipt = post(wf, "/charge").await?;
+                    if let Some(Err(error)) = slips(wf, "seen").then(|| receipt.json::<u32>()) {
+                        post(wf, "/refund").await?;
+                        return Err(error);
+                    }
+                    Ok(signed.await?)
+                }
+
+                #[workflow]
+                async fn asked(wf: Workflow) -> Result {
+                    let question = wf.question::<()>("pay").await?;
+                    let is_paid = post(wf, "/charge").await.is_ok();
+                    question.answer(is_paid);
+                    ensure!(is_paid, Conflict, "unpaid");
                     Ok(())
                 }
 
@@ -152,6 +183,7 @@ fn a_slip_undoes_nothing_and_its_run_finishes_after_a_rollback() -> Result {
         ("schema", "body cannot be read"),
         ("path", "cannot be sent: invalid_request"),
         ("new step", r#"a call of "audit", failed"#),
+        ("patch and wait", r#"a call of "audit", failed"#),
         ("method", "unknown_method"),
     ] {
         let (mut plans, api) = plans::<bad::Plan>(json!({}));
@@ -163,7 +195,35 @@ fn a_slip_undoes_nothing_and_its_run_finishes_after_a_rollback() -> Result {
         plans.run_for(minutes(10))?;
         assert_eq!(run(&mut plans, slip)["status"], "done", "{slip}");
         assert_eq!(accepted(&api), "/charge/mail");
+        assert_eq!(run(&mut plans, slip)["steps"].as_array().map(Vec::len), Some(2), "{slip}");
     }
+    Ok(())
+}
+
+#[test]
+fn a_slip_in_code_that_has_run_before_undoes_nothing() -> Result {
+    let (mut plans, api) = plans::<good::Plan>(json!({}));
+    plans.at("seen").begin("pair".into())?;
+    plans.deliver()?;
+    let mut plans = plans.switch_to::<bad::Plan>()?;
+    let error = plans.at("seen").sign().and_then(|()| plans.deliver()).unwrap_err();
+    assert!(error.name() == "held" && error.message().contains("body cannot be read"), "{error}");
+    let mut plans = plans.switch_to::<good::Plan>()?;
+    plans.run_for(minutes(10))?;
+    assert_eq!(run(&mut plans, "seen")["status"], "done");
+    assert_eq!(accepted(&api), "/charge");
+    Ok(())
+}
+
+#[test]
+fn a_step_whose_refusal_has_answered_a_question_is_not_sent_again() -> Result {
+    let (mut plans, api) = plans::<good::Plan>(json!({ "/charge": 402 }));
+    plans.at("a").begin("asked".into())?;
+    plans.at("a").pay()?;
+    plans.deliver()?;
+    api.lock().unwrap().0 = json!({});
+    assert_eq!(resume(&mut plans, "a")?["error"]["name"], "conflict");
+    assert_eq!(accepted(&api), "");
     Ok(())
 }
 

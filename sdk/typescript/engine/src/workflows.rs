@@ -125,7 +125,7 @@ pub fn functions(ctx: Ctx<'_>) -> Result<Object<'_>> {
         "cancelStep" => |step: i32| workflow::cancel_step(step as usize),
         "lingers" => workflow::lingers,
         "restart" => workflow::restart,
-        "isReplaying" => workflow::is_bound,
+        "letsBugsPass" => workflow::lets_bugs_pass,
         "hold" => |cause: String| workflow::fault(workflow::bug(cause)),
         "blame" => |place: String| workflow::blame(&place),
         "unhandled" => jobs::unhandled,

@@ -50,9 +50,8 @@ function isExpected(thrown: unknown, expected: Expected): boolean {
   return parts.length > 0 && parts.every((part) => isExpected(part, expected));
 }
 
-/** Earlier turns may have stored what follows from an exception, so a replay lets it pass. */
 export function holdIfBug(thrown: unknown, expected: Expected = [false]): void {
-  if (!running.isWorkflow || isExpected(thrown, expected) || runs.isReplaying()) return;
+  if (!running.isWorkflow || isExpected(thrown, expected) || runs.letsBugsPass()) return;
   runs.hold(expected[0] ? explain(thrown) + TO_HANDLE : causeOf(thrown));
 }
 

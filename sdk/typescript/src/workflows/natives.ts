@@ -48,8 +48,8 @@ interface Runs {
   lingers(): boolean;
   restart(): boolean;
   name(): string;
-  /** Whether earlier turns have run the present code, and may have stored what follows from it. */
-  isReplaying(): boolean;
+  /** Whether an older SDK has run the present code, and may have stored what follows from a bug in it. */
+  letsBugsPass(): boolean;
   /** Discards the turn, and holds the run. */
   hold(cause: string): void;
   /** Adds a place in the source to the fault. */
