@@ -62,6 +62,8 @@ pub struct Couriers {
     budget: WakeBudget,
     credits: proposing::Credits,
     unsettled: Shares<KeyspaceId>,
+    long_answers: Arc<Semaphore>,
+    long_answer_shares: Shares<KeyspaceId>,
     /// The flights that take turns of workflows. A keyspace gets half of them.
     turns: Arc<Semaphore>,
     turn_shares: Shares<KeyspaceId>,
@@ -134,6 +136,8 @@ impl Couriers {
             budget: WakeBudget::default(),
             credits: proposing::Credits::default(),
             unsettled: Shares::new(calls::UNSETTLED_BYTES),
+            long_answers: Arc::new(Semaphore::new(calls::LONG_ANSWERS)),
+            long_answer_shares: Shares::new(calls::LONG_ANSWERS / 2),
         }
     }
 

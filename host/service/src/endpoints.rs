@@ -25,7 +25,7 @@ use raft_kv_sdk::http::{
     calls::{Again, Attempts, End},
 };
 use raft_kv_topology::mail::{Letter, Outcome};
-use tokio::time::sleep_until;
+use tokio::time::{self, sleep_until};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Entries, KeyspaceId};
@@ -217,14 +217,15 @@ pub(super) struct Turn {
 }
 
 impl Turn {
-    /// `clock` gives the Unix time in milliseconds.
+    /// `clock` gives the Unix time in milliseconds. `room` is awaited before a step's answer gets long.
     pub(super) async fn call(
         mut self,
         letter: &Letter,
         attempts: &mut Attempts,
         clock: impl Fn() -> u64,
+        room: impl Future<Output = ()>,
     ) -> Result<Outcome, Again> {
-        let result = self.attempt(letter, attempts, &clock).await.or_else(|again| {
+        let result = self.attempt(letter, attempts, &clock, room).await.or_else(|again| {
             let Endpoint { name, settings, .. } = &*self.endpoint;
             self.at_endpoint.failing_until = Some(Instant::now() + 2 * settings.timeout);
             attempts.after_failure(name, again, clock())
@@ -239,6 +240,7 @@ impl Turn {
         letter: &Letter,
         attempts: &mut Attempts,
         clock: impl Fn() -> u64,
+        room: impl Future<Output = ()>,
     ) -> Result<End, Again> {
         let endpoint = &*self.endpoint;
         let request = Request::decode(&letter.key, &letter.payload);
@@ -254,10 +256,17 @@ impl Turn {
         let client =
             endpoint.client().map_err(|error| attempts.note_silence(error, false, clock()))?;
         let span = trace::begin(&letter.trace, &endpoint.name, request.headers_mut());
-        let answer =
-            async { answer::read(client.execute(request).await?, endpoint, decodes).await };
-        let answer = answer.await;
-        trace::end(span, answer.as_ref().ok().map(|answer| answer.status()));
+        let answer = async {
+            let (response, room) = (client.execute(request).await?, letter.is_step.then_some(room));
+            answer::read(response, endpoint, decodes, room).await
+        };
+        // The request's own time-out comes first, but is not noticed while the answer waits for room.
+        let answer = time::timeout(timeout + Duration::from_secs(1), answer).await;
+        trace::end(span, answer.iter().flatten().next().map(|answer| answer.status()));
+        let Ok(answer) = answer else {
+            let error = "other long answers have left no memory for its answer".to_owned();
+            return Err(attempts.note_silence(error, true, clock()));
+        };
         match answer {
             Ok(answer) => attempts.judge(&answer, &endpoint.settings, clock()),
             Err(error) if error.is_timeout() => {

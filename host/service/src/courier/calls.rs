@@ -12,7 +12,7 @@ use std::{
 use raft_kv_engine::ShardReader;
 use raft_kv_sdk::http::{
     Request, Response,
-    calls::{Again, Attempts, KEY_LASTS_MS, LONGEST_PAUSE, pause_after},
+    calls::{Again, Attempts, KEY_LASTS_MS, LONGEST_PAUSE, MAX_RESPONSE_LEN, pause_after},
 };
 use raft_kv_topology::{
     mail::{
@@ -37,6 +37,8 @@ use crate::endpoints::{Party, Room, Seat, Turn, calls::outcome_of};
 
 /// The short answers that a keyspace's calls may keep for their callbacks. Beyond them no request begins.
 pub(super) const UNSETTLED_BYTES: usize = 32 << 20;
+/// The answers of up to 2 MiB that a node is receiving or settling for workflows' steps.
+pub(super) const LONG_ANSWERS: usize = 32;
 
 pub(super) struct Call {
     endpoint: String,
@@ -65,7 +67,7 @@ pub(super) struct Stored {
 struct Answered {
     settle: Settle,
     holds: Option<Box<Holds>>,
-    _memory: [Option<OwnedSemaphorePermit>; 2],
+    _memory: [Option<OwnedSemaphorePermit>; 3],
 }
 
 /// Why a call waits.
@@ -275,14 +277,20 @@ impl Courier {
             Box::pin(self.note_attempt(call, &letter)).await?;
         }
         let attempts = &mut call.attempts;
-        let (mut outcome, memory) = match turn {
+        let mut places = None;
+        let room = async {
+            let share = self.node.long_answer_shares.of(self.desk.keyspace).acquire_owned().await;
+            places =
+                Some([share.ok(), Arc::clone(&self.node.long_answers).acquire_owned().await.ok()]);
+        };
+        let mut outcome = match turn {
             Some(turn) if attempts.time_left(clock()) != Some(Duration::ZERO) => {
                 self.check_open(&call.endpoint).map_err(Setback::Closed)?;
-                turn.call(&letter, attempts, clock).await.map_err(Setback::Failed)?
+                turn.call(&letter, attempts, clock, room).await.map_err(Setback::Failed)?
             }
             _ => {
                 let trouble = self.desk.plan.lock().trouble_of(call.id.0, &letter);
-                (outcome_of(attempts.expired(trouble.as_ref().map(|it| &*it.error))), None)
+                outcome_of(attempts.expired(trouble.as_ref().map(|it| &*it.error)))
             }
         };
         if letter.is_step
@@ -291,12 +299,13 @@ impl Courier {
         {
             outcome = outcome.after(attempts.count() as u32, &trouble.error);
         }
-        let long = memory.or_else(|| fit(&mut outcome, &self.node.answers));
+        let places = places.filter(|_| size_of_outcome(&outcome) > MAX_RESPONSE_LEN);
+        let [long, place] = places.unwrap_or_else(|| [fit(&mut outcome, &self.node.answers), None]);
         let short = short.split(size_of_outcome(&outcome).min(MAX_ANSWER_BYTES));
         call.answered = Settle::of(slice::from_ref(&letter), vec![outcome]).map(|mut settle| {
             // The stream would keep the memory of the whole row.
             settle.stream = letter.stream.to_vec().into();
-            Box::new(Answered { settle, holds: None, _memory: [short, long] })
+            Box::new(Answered { settle, holds: None, _memory: [short, long, place] })
         });
         Ok(true)
     }
