@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use proc_macro2::{TokenStream, TokenTree};
+use quote::ToTokens;
 use syn::parse::{ParseStream, Parser};
 use syn::visit_mut::{self, VisitMut};
 use syn::{BinOp, Expr, ExprBinary, ExprCast, Token, Type, spanned::Spanned};
@@ -17,7 +18,7 @@ const MACROS: &str = "vec format write writeln assert assert_eq assert_ne matche
     ensure error warn info debug";
 
 /// The functions for the crate's root. A small negative number keeps its meaning as a `usize`, as in
-/// `index.wrapping_add(step as usize)`. The remainder by a power of two is the same for any width.
+/// `index.wrapping_add(step as usize)`.
 pub(crate) const FUNCTIONS: &str = r#"
 #[allow(dead_code, trivial_numeric_casts)]
 #[inline(always)]
@@ -33,8 +34,8 @@ const fn raftkv_usize(value: u64) -> usize {
 #[allow(dead_code, trivial_numeric_casts)]
 #[inline(always)]
 #[track_caller]
-const fn raftkv_remainder(value: u64, divisor: usize) -> usize {
-    (if divisor.is_power_of_two() { value as usize } else { raftkv_usize(value) }) % divisor
+const fn raftkv_low_bits(value: u64, are_enough: bool) -> usize {
+    if are_enough { value as usize } else { raftkv_usize(value) }
 }
 
 #[allow(dead_code, trivial_numeric_casts)]
@@ -60,7 +61,7 @@ pub(crate) fn checked(source: &Source) -> Option<String> {
     (!edits.0.is_empty()).then_some(text)
 }
 
-struct Edits(Vec<(Range<usize>, &'static str)>);
+struct Edits(Vec<(Range<usize>, String)>);
 
 fn expressions(input: ParseStream<'_>) -> syn::Result<Vec<Expr>> {
     let mut all = Vec::new();
@@ -75,6 +76,13 @@ fn expressions(input: ParseStream<'_>) -> syn::Result<Vec<Expr>> {
 }
 
 impl Edits {
+    /// Makes a cast the argument of a call, whose end takes the place of its type.
+    fn wrap(&mut self, cast: &mut ExprCast, before: &str, after: String) {
+        let start = cast.expr.span().byte_range().start;
+        self.0.extend([(start..start, before.to_owned()), (cast.ty.span().byte_range(), after)]);
+        self.visit_expr_mut(&mut cast.expr);
+    }
+
     fn arguments(&mut self, tokens: TokenStream) {
         if let Ok(mut all) = expressions.parse2(tokens.clone()) {
             return all.iter_mut().for_each(|one| self.visit_expr_mut(one));
@@ -99,27 +107,20 @@ fn cast_to_usize(value: &mut Expr) -> Option<&mut ExprCast> {
 }
 
 impl VisitMut for Edits {
-    /// `& mask` gives the same for any width of its left operand, and `%` may.
+    /// `& mask` gives the same for any width of its left operand, and so does `%` with a power of two.
     fn visit_expr_binary_mut(&mut self, operation: &mut ExprBinary) {
-        let Range { start, end } = operation.span().byte_range();
-        let is_mask =
-            matches!(operation.op, BinOp::BitAnd(_)) && !matches!(*operation.right, Expr::Unary(_));
-        let is_remainder = matches!(operation.op, BinOp::Rem(_));
-        let Some(cast) = cast_to_usize(&mut operation.left).filter(|_| is_mask || is_remainder)
-        else {
-            return visit_mut::visit_expr_binary_mut(self, operation);
-        };
-        if is_remainder {
-            // The sum also takes a reference.
-            self.0.extend([
-                (start..start, " crate::raftkv_remainder("),
-                (cast.ty.span().byte_range(), "u64"),
-                (operation.op.span().byte_range(), ", 0usize +"),
-                (end..end, ")"),
-            ]);
+        match (&operation.op, cast_to_usize(&mut operation.left), &mut *operation.right) {
+            (BinOp::BitAnd(_), Some(cast), mask) if !matches!(mask, Expr::Unary(_)) => {
+                self.visit_expr_mut(&mut cast.expr);
+                self.visit_expr_mut(mask);
+            }
+            // Such a divisor can be evaluated twice.
+            (BinOp::Rem(_), Some(cast), divisor @ (Expr::Lit(_) | Expr::Path(_))) => {
+                let after = format!("u64, (1usize << 31) % {} == 0)", divisor.to_token_stream());
+                self.wrap(cast, " crate::raftkv_low_bits(", after);
+            }
+            _ => visit_mut::visit_expr_binary_mut(self, operation),
         }
-        self.visit_expr_mut(&mut cast.expr);
-        self.visit_expr_mut(&mut operation.right);
     }
 
     fn visit_expr_cast_mut(&mut self, cast: &mut ExprCast) {
@@ -129,11 +130,10 @@ impl VisitMut for Edits {
             Type::Path(to) if to.path.is_ident("isize") => Some((" crate::raftkv_isize(", "i64)")),
             _ => None,
         };
-        if let Some((before, after)) = parts {
-            let start = cast.expr.span().byte_range().start;
-            self.0.extend([(start..start, before), (cast.ty.span().byte_range(), after)]);
+        match parts {
+            Some((before, after)) => self.wrap(cast, before, after.to_owned()),
+            None => visit_mut::visit_expr_cast_mut(self, cast),
         }
-        visit_mut::visit_expr_cast_mut(self, cast);
     }
 
     fn visit_macro_mut(&mut self, it: &mut syn::Macro) {

@@ -151,15 +151,15 @@ fn casts_are_rewritten_in_place() {
         ("vec![0; n\n as usize]", "vec![0; U(n\n as u64)]"),
         ("json!({ \"a\": [n as usize] })", "json!({ \"a\": [U(n as u64)] })"),
         ("(n as usize) & (m as usize - 1)", "(n as usize) & (U(m as u64) - 1)"),
-        ("n as usize % SLOTS * 2", "R(n as u64 , 0usize + SLOTS) * 2"),
-        ("(n as usize) % m as usize", "R((n as u64) , 0usize + U(m as u64))"),
+        ("n as usize % SLOTS * 2", "L(n as u64, (1usize << 31) % SLOTS == 0) % SLOTS * 2"),
+        ("(n as usize) % m as usize", "(U(n as u64)) % U(m as u64)"),
         ("n as usize & !7", "U(n as u64) & !7"),
         ("fields!(len as usize); n as u32", "fields!(len as usize); n as u32"),
     ] {
         let [text, expected] = [code, expected].map(|body| format!("fn f() {{ {body} }}"));
         let checked = with_files(&[("lib.rs", &text)], |_, sources| casts::checked(&sources[0]));
         let short = |text: String| {
-            let names = [("usize", "U"), ("isize", "I"), ("remainder", "R")];
+            let names = [("usize", "U"), ("isize", "I"), ("low_bits", "L")];
             names
                 .iter()
                 .fold(text, |text, (name, to)| text.replace(&format!(" crate::raftkv_{name}"), to))
