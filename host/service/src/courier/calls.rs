@@ -278,14 +278,10 @@ impl Courier {
         }
         let attempts = &mut call.attempts;
         let mut places = None;
-        let room = async {
-            let share = self.node.long_answer_shares.of(self.desk.keyspace).acquire_owned().await;
-            places =
-                Some([share.ok(), Arc::clone(&self.node.long_answers).acquire_owned().await.ok()]);
-        };
         let mut outcome = match turn {
             Some(turn) if attempts.time_left(clock()) != Some(Duration::ZERO) => {
                 self.check_open(&call.endpoint).map_err(Setback::Closed)?;
+                let room = async { places = Some(self.places_for_long_answer().await) };
                 turn.call(&letter, attempts, clock, room).await.map_err(Setback::Failed)?
             }
             _ => {
@@ -308,6 +304,12 @@ impl Courier {
             Box::new(Answered { settle, holds: None, _memory: [short, long, place] })
         });
         Ok(true)
+    }
+
+    /// The keyspace's place, and the node's.
+    async fn places_for_long_answer(&self) -> [Option<OwnedSemaphorePermit>; 2] {
+        let share = self.node.long_answer_shares.of(self.desk.keyspace).acquire_owned().await;
+        [share.ok(), Arc::clone(&self.node.long_answers).acquire_owned().await.ok()]
     }
 
     async fn settle_call(&self, call: &mut Call) -> Result<(), Setback> {
