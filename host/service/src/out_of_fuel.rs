@@ -66,7 +66,9 @@ impl FuelAdviser {
         if let Some(Value::String(message)) = error.get_mut("message")
             && fuel_advice::applies_to(message)
         {
-            fuel_advice::add(message, is_own.then_some(run.workflow.as_str()), || match is_own {
+            // A step's failure names its own method.
+            let method = (is_own && !message.starts_with("step ")).then_some(&*run.workflow);
+            fuel_advice::add(message, method, || match is_own {
                 true => self.activation_at(of.id, of.slot_of(run.key.as_bytes())),
                 false => ANY_ACTIVATION.to_owned(),
             });

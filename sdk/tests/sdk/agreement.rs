@@ -93,10 +93,8 @@ impl Probe {
     async fn reading(wf: Workflow) -> Result {
         let probe = || wf.to::<Probe>(wf.key());
         let response = wf.http("api").get(&format!("/{}/", wf.key())).await.ok();
-        let length = response.as_ref().map_or(2_100_000, |response| response.body.len());
         probe().note(shown(if response.is_some() { "done" } else { "unknown" }, response)).await?;
-        let text = probe().text(length).await;
-        Ok(probe().note(text.map_or("unknown".into(), |text| text.len().to_string())).await?)
+        Ok(probe().note(probe().text(300_000).await?.len().to_string()).await?)
     }
 
     #[message]

@@ -127,7 +127,9 @@ async fn cancel_run(printer: &mut Printer, objects: &Objects, id: &Run, force: b
         ("cancelled", _) => "cancelled".to_owned(),
         ("running", None) => "cancelling: `workflow wait` awaits its end".to_owned(),
         ("running", Some(cause)) => {
-            format!("cancelling, but held until it is fixed or cancelled with --force: {cause}")
+            format!(
+                "cancelling, but held: if it stays so, fix it or cancel it with --force: {cause}"
+            )
         }
         (status, _) => format!("the run has ended as {status}"),
     };

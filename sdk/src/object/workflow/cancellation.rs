@@ -64,6 +64,11 @@ impl Replay {
         self.is_cancelled() && self.rounds() > MAX_ROUNDS.1
     }
 
+    /// Whether a cancelled run has gone from one restart to the next with only shielded steps, and so would never end.
+    pub(super) fn has_evaded_cancel(&self) -> bool {
+        self.turn().journal.turns.began_cancelled && self.is_cancelled() && !self.has_seen_cancel()
+    }
+
     pub(super) fn shield_of(&self, step: usize) -> Shield {
         self.cancellation.shields.get(&step).copied().unwrap_or_default()
     }

@@ -179,7 +179,9 @@ fn restart(
     (journal.summary, journal.signals) = (summary, signals);
     (journal.owes_cancel, journal.parent) = (owes_cancel, parent);
     let Turns { counts, timer_ms, rounds, .. } = turns;
-    journal.turns = Turns { counts, timer_ms, idle_restarts, rounds, ..Turns::new() };
+    let began_cancelled = owes_cancel;
+    journal.turns =
+        Turns { counts, timer_ms, idle_restarts, rounds, began_cancelled, ..Turns::new() };
     let Some(pages) = pages else { return Ok(()) };
     let home = pages.home;
     journal.pages = pages.for_restart();

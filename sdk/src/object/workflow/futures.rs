@@ -98,7 +98,7 @@ impl<T: Answer> Future for Step<T> {
             Some(Outcome::Refused(refused)) => Err(StepError::Refused(refused)),
             Some(Outcome::Unknown(reason)) => Err(StepError::Unknown(reason)),
             Some(Outcome::Done(None)) if self.timed.is_none() => {
-                Err(StepError::Unknown("it took effect, but its answer is too long".to_owned()))
+                Err(StepError::Unknown("it took effect, but its answer is too long: a step keeps 2 MiB, and 256 KiB of a child".to_owned()))
             }
             Some(Outcome::Done(answer)) => match read(answer.as_deref()) {
                 Ok(answer) => {

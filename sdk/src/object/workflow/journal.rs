@@ -160,6 +160,9 @@ pub(super) struct Turns {
     /// The [rounds](super::cancellation) of rejections before its last restart.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) rounds: usize,
+    /// Whether it was cancelled before its last restart.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) began_cancelled: bool,
     /// The outcomes that the function had seen when it asked for a restart, which waits for its clean-up.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) restarted_at: Option<usize>,

@@ -120,6 +120,17 @@ fn open(context: &QueryContext<'_>, run: RunId<'_>) -> Result<Option<Journal>, F
     }))
 }
 
+/// Refuses a command for a run if this is the name of a question.
+pub(super) fn refuse_command(context: &QueryContext<'_>, run: RunId<'_>) -> Result<(), Failure> {
+    let Some((name, _)) = run.name.rsplit_once(MARK) else { return Ok(()) };
+    if !find(context, run)?.is_some_and(|it| it.summary.workflow.starts_with(MARK)) {
+        return Ok(());
+    }
+    let (question, name) = (shown(run.name), shown(name));
+    let message = format!("{question:?} is a question, which is only read: name its run, {name:?}");
+    Err(Error::new(ErrorKind::Invalid, message).into())
+}
+
 /// Stores the answer to a question, if that is open.
 pub(super) fn store(
     context: &Context<'_>,

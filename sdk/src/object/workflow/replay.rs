@@ -244,6 +244,9 @@ impl Replay {
             }
             None if is_waiting => return Ok(None),
             None => return Err(bug("it awaits something that is no step of `wf`")),
+            Some(End::Restart(_)) if self.has_evaded_cancel() => {
+                End::Failed { name: CANCELLED.to_owned(), message: "the run was cancelled".into() }
+            }
             Some(end) => end,
         };
         if self.is_bound() {

@@ -15,7 +15,7 @@ use super::journal::{
 };
 use super::store::{RETRY_MS, RunId, TIMER_PREFIX, recall_key};
 use super::turns::{ask, take_at_once};
-use super::{holds, resume};
+use super::{holds, questions, resume};
 use crate::http::RECALLED;
 use crate::mail::{Outcome, Refused};
 use crate::object::call::{self, Running};
@@ -159,6 +159,7 @@ pub(super) fn change(
 ) -> Result<bool, Failure> {
     call::with(|call| {
         let run = RunId { object: call.object, name };
+        questions::refuse_command(call.reader, run)?;
         let mut journal = run.require(call.reader)?;
         if journal.is_running() {
             change(&mut journal)?;
@@ -474,6 +475,7 @@ fn operate<O: Methods>(
     let Request { name, force, quiet } =
         serde_json::from_slice(request).map_err(|error| json::invalid(error.to_string()))?;
     let run = RunId { object: Address { scope, key: key_text(&key)? }, name: &name };
+    questions::refuse_command(context, run)?;
     let mut is_held = false;
     let was_running = on_event::<O>(context, (scope, &name), |run, journal| {
         if is_retry && !quiet && journal.summary.status == Status::Failed {

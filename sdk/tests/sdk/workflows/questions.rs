@@ -138,6 +138,8 @@ fn an_open_question_says_that_its_run_is_held_or_has_ended() -> Result {
     let answered = tab(&mut tabs).ask(name.clone(), "add".into(), 1.into())?;
     assert_eq!(outcome(&mut tabs, &answered), 1);
     let unheard = tab(&mut tabs).ask(name.clone(), "typo".into(), 1.into())?;
+    let error = tabs.of::<euros::Tab>().cancel("t", &unheard, true).unwrap_err();
+    assert!(error.message().contains("is a question"), "{error}");
     tabs.of::<euros::Tab>().cancel("t", &name, false)?;
     assert_eq!(outcome(&mut tabs, &unheard), "unanswered");
     let error = tab(&mut tabs).ask(name, "add".into(), 1.into()).unwrap_err();

@@ -53,6 +53,7 @@ macro_rules! version {
                         "renew" => cx.start("run").renew(),
                         "ship" => cx.start("run").ship(0),
                         "long" => cx.start("run").ship(70),
+                        "shielded" => cx.start("run").shielded(),
                         "pair" => cx.start("run").pair(),
                         "asked" => cx.start("run").asked(),
                         "nested" => cx.start("run").nest(2),
@@ -104,6 +105,12 @@ macro_rules! version {
                         wf.signal::<()>("signed").await?;
                     }
                     Ok(())
+                }
+
+                #[workflow]
+                async fn shielded(wf: Workflow) -> Result {
+                    wf.shield(async || wf.sleep(seconds(1)).await).await?;
+                    wf.restart(()).await
                 }
 
                 #[workflow]
@@ -334,6 +341,18 @@ fn a_child_whose_start_was_refused_begins_when_its_parent_is_resumed() -> Result
     assert!(plans.at("shared").free_report()?);
     assert_eq!(resume(&mut plans, "b")?["status"], "done");
     assert_eq!(accepted(&api), "/charge/mail".repeat(6));
+    Ok(())
+}
+
+#[test]
+fn a_cancellation_ends_a_loop_of_restarts_whose_steps_are_all_shielded() -> Result {
+    let (mut plans, _) = plans::<good::Plan>(json!({}));
+    plans.at("a").begin("shielded".into())?;
+    plans.run_for(seconds(5))?;
+    plans.of::<good::Plan>().cancel("a", "run", false)?;
+    plans.run_for(seconds(3))?;
+    let run = run(&mut plans, "a");
+    assert_eq!(json!([run["status"], run["error"]["name"]]), json!(["cancelled", "cancelled"]));
     Ok(())
 }
 

@@ -52,6 +52,8 @@ interface Pending {
 /** The promise of a step has its number. */
 type StepPromise = Promise<unknown> & { step?: number | undefined };
 
+const KEPT = "a step keeps 2 MiB, and 256 KiB of a child";
+
 /** Those of the newest step. A replay makes all earlier steps again, and a closure for each costs fuel. */
 const resolvers: Pick<Pending, "resolve" | "reject"> = { resolve() {}, reject() {} };
 
@@ -304,7 +306,7 @@ export class Replay {
     } else if (outcome.response) step.resolve(httpResponse(outcome.response));
     else if (outcome.data) this.answer(step, outcome.data);
     else if (step.expire) step.expire();
-    else reject(new StepUnknown(`${step.what} took effect, but its answer was too large to keep`));
+    else reject(new StepUnknown(`${step.what} took effect, but its answer was too large to keep (${KEPT})`));
   }
 
   private answer({ what, reading, isWait, resolve, reject }: Pending, data: string | Uint8Array): void {

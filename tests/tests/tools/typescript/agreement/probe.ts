@@ -46,8 +46,7 @@ export default class Probe {
     const probe = wf.to(Probe, wf.key);
     const response = await wf.http("api").get(`/${wf.key}/`).catch(() => undefined);
     await probe.note(shown(response ? "done" : "unknown", response));
-    const text = await probe.text(response?.body.length ?? 2_100_000).catch(() => undefined);
-    await probe.note(String(text?.length ?? "unknown"));
+    await probe.note(String((await probe.text(300_000)).length));
   }
 
   text(length: Int): string {

@@ -10,8 +10,8 @@ async function open() {
   const tab = tabs.at("t");
   await tab.open();
   const outcome = async (question: string) => {
-    const { result, error, status } = await tabs.run("t", question);
-    return result ?? error?.name ?? status;
+    const run = await tabs.run("t", question);
+    return run?.result ?? run?.error?.name ?? run?.status;
   };
   return { tabs, tab, outcome };
 }
@@ -46,7 +46,7 @@ test("an open question says that its run is held or has ended", async () => {
 });
 
 test("a handler's refusal of a plain signal holds the run", async () => {
-  const { tabs, tab } = await open();
+  const { tab, outcome } = await open();
   await tab.tell(-1);
-  assert.equal((await tabs.run("t", "r")).error?.name, "held");
+  assert.equal(await outcome("r"), "held");
 });
