@@ -57,6 +57,7 @@ lint() {
     cp plugins/shop-ts/src/index.ts "$copy/examples/shop.ts"
     cp tests/tests/tools/typescript/messages/probe.ts "$copy/examples/messages.ts"
     cp host/plugin-tool/src/template/typescript/index.ts.txt "$copy/examples/template.ts"
+    cp tests/tests/tools/typescript/questions/tab.ts "$copy/examples"
     cp tests/tests/tools/typescript/probe.ts tests/tests/tools/typescript/state.ts tests/fixtures/*.ts "$copy/examples"
     (cd tests/tests/tools/typescript/patterns && cp coordination.ts lengths.ts payments.ts reports.ts ../programs/*.ts "$copy/examples")
     cp benches/driver/application.ts benches/driver/scores.ts plugins/checkout-ts/src/*.ts "$copy/examples"

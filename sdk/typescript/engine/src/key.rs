@@ -96,7 +96,7 @@ pub fn read(plan: &Plan, bytes: &mut &[u8], is_wanted: bool) -> Option<Js> {
         Plan::Tuple(plans) if plans.len() > 1 => {
             let mut parts = Vec::new();
             for plan in plans {
-                parts.extend(Some(read(plan, bytes, is_wanted)?).filter(|_| is_wanted));
+                parts.extend(is_wanted.then_some(read(plan, bytes, is_wanted)?));
             }
             if is_wanted { Js::array(&parts) } else { Js::UNDEFINED }
         }
