@@ -23,7 +23,7 @@ export class Hotel {
   }
 
   brochure(): string {
-    return "x".repeat(300_000);
+    return "x".repeat(1000).repeat(2100);
   }
 
   /** @webhook */
