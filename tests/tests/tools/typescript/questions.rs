@@ -38,11 +38,12 @@ fn a_run_answers_questions_and_reads_long_answers() {
     };
 
     run("object call t open");
-    let questions = run("object call t askMany count=256");
+    let questions = [(); 8].map(|()| run("object call t askMany signal=gated count=32"));
     node.kill();
     node.restart();
+    client(&endpoint, "--keyspace tab object call t tell signal=gate value=0");
     for number in [0, 100, 255] {
-        assert_eq!(result(&questions[number]), number + 1);
+        assert_eq!(result(&questions[number / 32][number % 32]), number + 1);
     }
     assert_eq!(result(&run("object call t ask signal=add value=4")), 260);
 

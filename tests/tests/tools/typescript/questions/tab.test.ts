@@ -22,14 +22,14 @@ test("a handler's result, refusal or unfit value reaches its question, and the r
     assert.equal(await outcome(await tab.ask("add", 2)), 3 * round - 1);
     assert.equal(await outcome(await tab.ask("add", -1)), "invalid");
     assert.equal(await outcome(await tab.ask("odd", 0)), "internal");
-    await tab.tell(1);
+    await tab.tell("add", 1);
   }
 });
 
 test("a restart neither loses nor repeats a question", async () => {
   const { tabs, tab, outcome } = await open();
   const [later, close] = [await tab.ask("later", 0), await tab.ask("close", 1)];
-  const added = await tab.askMany(3);
+  const added = await tab.askMany("add", 3);
   assert.deepEqual([await outcome(later), await outcome(close)], ["running", "done"]);
   await tabs.runFor(hours(2));
   assert.deepEqual(await Promise.all([later, ...added].map(outcome)), [3, 1, 2, 3]);
@@ -47,6 +47,6 @@ test("an open question says that its run is held or has ended", async () => {
 
 test("a handler's refusal of a plain signal holds the run", async () => {
   const { tab, outcome } = await open();
-  await tab.tell(-1);
+  await tab.tell("add", -1);
   assert.equal(await outcome("r"), "held");
 });

@@ -11,12 +11,12 @@ export default class Tab {
     return cx.ask("r", signal, value);
   }
 
-  askMany(cx: Cx, count: Int): string[] {
-    return Array.from({ length: count }, () => cx.ask("r", "add", 1));
+  askMany(cx: Cx, signal: string, count: Int): string[] {
+    return Array.from({ length: count }, () => cx.ask("r", signal, 1));
   }
 
-  tell(cx: Cx, value: Int): void {
-    cx.signal("r", "add", value);
+  tell(cx: Cx, signal: string, value: Int): void {
+    cx.signal("r", signal, value);
   }
 
   static async count(wf: Workflow, first: Int): Promise<Int> {
@@ -28,6 +28,12 @@ export default class Tab {
     wf.onSignal<Int>("later", async () => {
       await wf.sleep(hours(1));
       return sum;
+    });
+    let isOpen = false;
+    wf.onSignal<Int>("gate", () => (isOpen = true));
+    wf.onSignal<Int>("gated", async (more) => {
+      await wf.until(() => isOpen);
+      return (sum += more);
     });
     wf.onSignal<Int>("odd", () => () => sum);
     wf.onSignal<Int>("slip", () => JSON.parse("{") as unknown);
