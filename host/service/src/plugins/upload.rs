@@ -10,7 +10,7 @@
 
 use std::{
     cell::Cell,
-    collections::BTreeSet,
+    collections::BTreeMap,
     path::Path,
     sync::{Arc, Weak},
     time::{Duration, Instant},
@@ -40,7 +40,7 @@ use crate::{
 
 /// Between two looks at the disk's health during a compilation.
 const POLL: Duration = Duration::from_millis(250);
-/// A compilation without a caller goes on for this long, unless another module waits.
+/// A compilation without a caller goes on for this long, and its result is kept as long, unless another module waits.
 const RETRIED_WITHIN: Duration = Duration::from_secs(10);
 
 /// A fault of this node alone, after which clients try another.
@@ -59,8 +59,8 @@ pub(super) struct Uploads {
     checker: Arc<Mutex<()>>,
     /// The module that was last asked for, and its caller.
     latest: Arc<parking_lot::Mutex<(PluginId, Weak<()>)>>,
-    /// Modules that were compiled here, and that the cluster may not know.
-    unconfirmed: Arc<parking_lot::Mutex<BTreeSet<PluginId>>>,
+    /// Modules that the cluster may not know, with the time at which they were compiled here.
+    unconfirmed: Arc<parking_lot::Mutex<BTreeMap<PluginId, Instant>>>,
 }
 
 impl Uploads {
@@ -180,7 +180,8 @@ impl PluginKeeper {
         module: Bytes,
     ) -> Result<PluginModule, ServiceError> {
         // An earlier attempt may have compiled this one.
-        self.settle_unconfirmed(turn, Some(ModuleHash::of(&module).0)).await?;
+        let own = ModuleHash::of(&module).0;
+        self.settle_unconfirmed(turn, |id, _| id == own).await?;
         let added = tokio::select! {
             added = self.add_module(module) => added,
             () = self.until_down() => Err(Refused::Node(BAD_DISK.to_owned())),
@@ -233,7 +234,7 @@ impl PluginKeeper {
             };
             let id = plugins.add_wanted(&module, Path::new("the module"), &is_wanted)?;
             // On this thread, since the caller may have left.
-            unconfirmed.lock().insert(id);
+            unconfirmed.lock().insert(id, Instant::now());
             plugins.module(&id)
         };
         let pacer = self.admission.pacer();
@@ -247,22 +248,24 @@ impl PluginKeeper {
         Ok(added??)
     }
 
-    /// Removes the modules of failed uploads, unless an upload is under way.
+    /// Removes the modules of failed uploads, unless an upload is under way or a retry may follow.
     pub(super) async fn remove_unconfirmed(&self) {
         let Ok(turn) = self.uploads.turn.try_lock() else { return };
-        if let Err(error) = self.settle_unconfirmed(&turn, None).await {
+        let is_recent = |_, compiled: Instant| compiled.elapsed() < RETRIED_WITHIN;
+        if let Err(error) = self.settle_unconfirmed(&turn, is_recent).await {
             tracing::debug!("cannot tell whether the cluster knows an uploaded module: {error}");
         }
     }
 
-    /// Removes the unconfirmed modules that the cluster does not know, but for `kept`. Fails if meta does not answer.
+    /// Removes the unconfirmed modules that the cluster does not know, but for the kept ones. Fails if meta does not answer.
     async fn settle_unconfirmed(
         &self,
         _turn: &MutexGuard<'_, ()>,
-        kept: Option<PluginId>,
+        is_kept: impl Fn(PluginId, Instant) -> bool,
     ) -> Result<(), ServiceError> {
-        let unconfirmed = self.uploads.unconfirmed.lock().clone();
-        for id in unconfirmed.into_iter().filter(|id| Some(*id) != kept) {
+        let mut unconfirmed = self.uploads.unconfirmed.lock().clone();
+        unconfirmed.retain(|id, compiled| !is_kept(*id, *compiled));
+        for id in unconfirmed.into_keys() {
             let is_known = self.meta.copy().plugins.contains_key(&id);
             if !is_known {
                 // The copy may lag. This goes through meta's log, behind the upload's own entry.
@@ -278,11 +281,17 @@ impl PluginKeeper {
     }
 
     /// Removes modules that meta has forgotten. Returns false if an upload in progress prevents it.
-    pub(super) async fn remove_forgotten(&self, modules: Vec<PluginId>) -> bool {
+    pub(super) async fn remove_forgotten(&self, mut modules: Vec<PluginId>) -> bool {
         if modules.is_empty() {
             return true;
         }
-        let Ok(_turn) = self.uploads.turn.try_lock() else { return false };
+        // Between two attempts of an upload, only its compilation and then its module show it.
+        let (Ok(_turn), Ok(_checker)) =
+            (self.uploads.turn.try_lock(), self.uploads.checker.try_lock())
+        else {
+            return false;
+        };
+        modules.retain(|id| !self.uploads.unconfirmed.lock().contains_key(id));
         self.remove_unknown(modules).await;
         true
     }
