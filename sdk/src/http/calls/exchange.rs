@@ -159,7 +159,7 @@ fn later(now_ms: u64, time: Duration) -> u64 {
 
 /// Encodes the bytes that the URL Standard does not allow in a path and in a query.
 fn percent_encoded(target: &str) -> String {
-    let (mut encoded, mut reserved) = (String::new(), &b"\"<>`{}"[..]);
+    let (mut encoded, mut reserved) = (String::new(), &b"\"<>^`{}"[..]);
     for byte in target.bytes() {
         if byte == b'?' {
             reserved = b"\"<>'";

@@ -354,7 +354,12 @@ impl Journal {
         if self.summary.held.is_none() {
             self.turns.since_ms = now_ms;
         }
-        self.summary.held = Some(cut(cause).replace('\n', ": "));
+        // A further line adds a detail, or goes on with a value such as a schema's JSON.
+        let joined = cause.lines().map(str::trim).fold(String::new(), |text, line| {
+            let gap = if line.starts_with(char::is_alphanumeric) { ": " } else { " " };
+            if text.is_empty() { line.to_owned() } else { text + gap + line }
+        });
+        self.summary.held = Some(cut(&joined));
     }
 
     /// The end of the first sleep.
