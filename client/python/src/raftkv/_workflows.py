@@ -153,7 +153,7 @@ class AsyncWorkflows:
         await self._transport.call(request, lambda got: got.json())
 
     async def retry(self, key: str, name: str, *, type: str | None = None) -> bool:
-        """Lets a held run try again now, or resumes a failed one. Returns False if it is done or cancelled."""
+        """Retries a held run, or resumes a failed one. False if it is done or cancelled."""
         request = self._request(key, name, type)
         request = replace(request, method="POST", path=f"{request.path}/retry")
         return await self._transport.call(request, lambda got: bool(got.json()["retried"]))
