@@ -102,7 +102,7 @@ pub enum BirthError {
     /// Two nodes were started with different bootstrap parameters.
     #[error(
         "this node was started for {mine}, but node {other} for {theirs}: start all nodes of a new \
-         cluster with the same --cluster, --slots, --shards and --plugin"
+         cluster with the same --cluster, --slots, --shards and --plugin; without --plugin, with the same release"
     )]
     Contradiction {
         /// The other node.

@@ -7,7 +7,8 @@ use std::{env, fs, os::unix::fs::symlink, path::PathBuf, process::Command, sync:
 
 use raft_kv_client::{Change, Error, RaftKVClient, Removal};
 use raft_kv_tests::{
-    Cluster, ClusterOptions, Load, Metrics, NodeOptions, binary, eventually, wait_for,
+    Cluster, ClusterOptions, Load, Metrics, NodeOptions, binary, eventually,
+    files::files_with_suffix, wait_for,
 };
 use tempfile::TempDir;
 
@@ -194,10 +195,14 @@ async fn a_cluster_rolls_forward_back_and_forward_under_load() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the previous release: make upgrade-test"]
 async fn founders_of_both_releases_make_a_cluster_that_both_can_join() {
+    // The releases ship different versions of kv, and founders have to name one module.
+    let record = super::unpack("level-5.tar.xz");
+    let kv = files_with_suffix(&record.path().join("data-backup/default"), "wasm").remove(0);
     // The first node bootstraps the cluster.
     for old in [0, 2] {
         let installed = Installed::new(Release::This);
-        let options = NodeOptions::new().default_plugin().program(installed.path());
+        let options = NodeOptions::new().plugin_module(fs::read(&kv).unwrap());
+        let options = options.program(installed.path());
         let mut cluster = ClusterOptions::new().node(options).create();
         for place in 0..3 {
             installed.switch_to(if place == old { Release::Previous } else { Release::This });
