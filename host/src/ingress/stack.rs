@@ -210,7 +210,7 @@ impl Visitor {
             return batch.around(answer, handlers);
         }
         if let Some(call) = call {
-            return answer.inspect(move |_| call.note_answer()).boxed();
+            return answer.inspect(move |_| drop(call)).boxed();
         }
         match class.kind {
             Kind::Watch => holding((Arc::clone(&self.watches), self.count_lasting()), answer),

@@ -5,7 +5,8 @@
 //!
 //! 1. Busy connections are read in turns, which keeps that queue short at once.
 //! 2. If that goes on, their *share* of concurrent calls falls, so further calls wait in their clients.
-//! 3. If callers then give up, calls beyond the share are let in and refused, which empties the clients' queues.
+//! 3. If a connection's callers give up, its calls beyond the share are let in and refused, which empties its client's
+//!    queue. That holds on a calm node too, where the queue forms in front of the full share.
 //!
 //! *Invariant:* a connection with few concurrent calls is neither limited nor refused, so a flood does not shut out
 //! other clients.
@@ -28,7 +29,7 @@ use raft_kv_service::ServiceError;
 use tokio::{runtime::Handle, task::JoinHandle, time::sleep};
 
 use super::intake::Room;
-use policy::{Policy, Sample};
+use policy::Policy;
 use turnstile::{Turnstile, has_backlog};
 
 const SAMPLE_EVERY: Duration = Duration::from_millis(50);
@@ -51,13 +52,9 @@ static SHARE: LazyLock<IntGauge> = LazyLock::new(|| {
 pub(crate) struct Pressure {
     full_share: usize,
     share: AtomicUsize,
-    refuses: AtomicBool,
     is_sampled: AtomicBool,
     threads: usize,
     turnstile: Turnstile,
-    /// The calls since the last sample.
-    answered: AtomicUsize,
-    abandoned: AtomicUsize,
     /// The connections that follow the lowered share.
     limited: Mutex<Vec<Weak<Share>>>,
 }
@@ -68,12 +65,9 @@ impl Pressure {
         Arc::new(Pressure {
             full_share,
             share: AtomicUsize::new(full_share),
-            refuses: AtomicBool::new(false),
             is_sampled: AtomicBool::new(false),
             threads: Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers()),
             turnstile: Turnstile::default(),
-            answered: AtomicUsize::new(0),
-            abandoned: AtomicUsize::new(0),
             limited: Mutex::default(),
         })
     }
@@ -86,11 +80,7 @@ impl Pressure {
         let mut policy = Policy::new(self.full_share);
         while !policy.is_calm() || self.is_busy(&room) {
             sleep(SAMPLE_EVERY).await;
-            policy.note(Sample {
-                is_saturated: self.turnstile.is_slow() || has_backlog() && self.is_busy(&room),
-                answered: self.answered.swap(0, Relaxed),
-                abandoned: self.abandoned.swap(0, Relaxed),
-            });
+            policy.note(self.turnstile.is_slow() || has_backlog() && self.is_busy(&room));
             self.follow(&policy);
         }
         self.is_sampled.store(false, Relaxed);
@@ -100,7 +90,6 @@ impl Pressure {
         let is_full = policy.share() == self.full_share;
         SHARE.set(policy.share() as i64);
         self.share.store(policy.share(), Relaxed);
-        self.refuses.store(policy.refuses(), Relaxed);
         self.limited.lock().retain(|share| {
             let Some(share) = share.upgrade() else { return false };
             if is_full {
@@ -115,11 +104,12 @@ impl Pressure {
 pub(crate) struct Share {
     pressure: Arc<Pressure>,
     connection: Weak<AtomicWaker>,
-    /// Its calls that began during the sampling.
+    /// Its calls that began during the sampling, or during its refusals.
     calls: AtomicUsize,
     /// Whether it has had any such call, which a link between nodes has not.
     has_calls: AtomicBool,
     is_limited: AtomicBool,
+    refuses: AtomicBool,
 }
 
 impl Share {
@@ -130,6 +120,7 @@ impl Share {
             calls: AtomicUsize::new(0),
             has_calls: AtomicBool::new(false),
             is_limited: AtomicBool::new(false),
+            refuses: AtomicBool::new(false),
         })
     }
 
@@ -137,10 +128,14 @@ impl Share {
         self.pressure.full_share
     }
 
-    /// The streams for short calls, if further ones have to wait in the client.
+    /// The calls that it may have at once, if that is less than the full share.
     pub(crate) fn lowered(&self) -> Option<usize> {
-        let waits = self.is_limited.load(Relaxed) && !self.pressure.refuses.load(Relaxed);
-        waits.then(|| self.pressure.share.load(Relaxed))
+        self.is_limited.load(Relaxed).then(|| self.pressure.share.load(Relaxed))
+    }
+
+    /// Sets whether calls beyond the share are refused.
+    pub(crate) fn set_refuses(&self, refuses: bool) {
+        self.refuses.store(refuses, Relaxed);
     }
 
     /// The turn that the connection has to wait for before it is read again, after this many new streams.
@@ -160,11 +155,13 @@ impl Share {
     pub(crate) fn admit(self: &Arc<Self>, room: &Arc<Room>) -> Result<Option<Call>, ServiceError> {
         let pressure = &self.pressure;
         self.has_calls.store(true, Relaxed);
+        let refuses = self.refuses.load(Relaxed);
         if !pressure.is_sampled.load(Relaxed) {
-            if !pressure.is_busy(room) && !pressure.turnstile.is_slow() {
+            let is_calm = !pressure.is_busy(room) && !pressure.turnstile.is_slow();
+            if is_calm && !refuses {
                 return Ok(None);
             }
-            if !pressure.is_sampled.swap(true, Relaxed) {
+            if !is_calm && !pressure.is_sampled.swap(true, Relaxed) {
                 tokio::spawn(Arc::clone(pressure).sample(Arc::clone(room)));
             }
         }
@@ -173,11 +170,11 @@ impl Share {
         if calls >= MANY_CALLS && is_lowered && !self.is_limited.swap(true, Relaxed) {
             pressure.limited.lock().push(Arc::downgrade(self));
         }
-        if calls >= share && self.is_limited.load(Relaxed) && pressure.refuses.load(Relaxed) {
+        if refuses && calls >= self.lowered().unwrap_or(pressure.full_share) {
             return Err(ServiceError::overload());
         }
         self.calls.fetch_add(1, Relaxed);
-        Ok(Some(Call { share: Arc::clone(self), is_answered: false }))
+        Ok(Some(Call(Arc::clone(self))))
     }
 
     /// Wakes the connection to announce its limit: all its streams may wait for a shard that is stuck.
@@ -189,23 +186,11 @@ impl Share {
     }
 }
 
-/// A counted call. If it is dropped before its answer, its caller has given up.
-pub(crate) struct Call {
-    share: Arc<Share>,
-    is_answered: bool,
-}
-
-impl Call {
-    pub(crate) fn note_answer(mut self) {
-        self.is_answered = true;
-    }
-}
+/// A counted call.
+pub(crate) struct Call(Arc<Share>);
 
 impl Drop for Call {
     fn drop(&mut self) {
-        let Share { pressure, calls, .. } = &*self.share;
-        calls.fetch_sub(1, Relaxed);
-        let count = if self.is_answered { &pressure.answered } else { &pressure.abandoned };
-        count.fetch_add(1, Relaxed);
+        self.0.calls.fetch_sub(1, Relaxed);
     }
 }

@@ -12,8 +12,12 @@ use std::{
 use bytes::Bytes;
 use futures::future::join_all;
 use h2::client::SendRequest;
-use raft_kv_tests::{Metrics, Node, NodeOptions, cli, eventually};
-use tokio::{net::TcpStream, task::JoinSet, time::timeout};
+use raft_kv_tests::{BadDisk, Metrics, Node, NodeOptions, cli, eventually};
+use tokio::{
+    net::TcpStream,
+    task::JoinSet,
+    time::{MissedTickBehavior, interval, timeout},
+};
 use tonic::codegen::http::Request;
 
 use super::WITHIN;
@@ -62,9 +66,20 @@ async fn keep_calling(calls: SendRequest<Bytes>, flood: Arc<Flood>) {
     }
 }
 
-async fn keep_giving_up(calls: SendRequest<Bytes>) {
+/// Begins puts far faster than they are served, each of which is given up after a while. Most wait for a stream.
+async fn keep_giving_up(calls: SendRequest<Bytes>, flood: Arc<Flood>, calls_per_ms: usize) {
+    let (mut ticks, mut puts) = (interval(Duration::from_millis(1)), JoinSet::new());
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
-        let _ = timeout(Duration::from_millis(5), put(calls.clone())).await;
+        ticks.tick().await;
+        for _ in 0..calls_per_ms {
+            puts.spawn(timeout(Duration::from_millis(500), put(calls.clone())));
+        }
+        while let Some(ended) = puts.try_join_next() {
+            if let Ok(is_served) = ended.unwrap() {
+                if is_served { &flood.served } else { &flood.refused }.fetch_add(1, Relaxed);
+            }
+        }
     }
 }
 
@@ -99,13 +114,9 @@ async fn patient_callers_wait_and_a_flood_whose_callers_give_up_is_refused_alone
     assert_eq!(flood.refused.load(Relaxed), 0);
     assert!(beside_pipelines.unwrap().current_max_send_streams() > PIPELINES);
 
-    let mut hasty = JoinSet::new();
-    for _ in 0..CONNECTIONS {
-        let calls = connect(node.address()).await;
-        (0..4).for_each(|_| drop(hasty.spawn(keep_giving_up(calls.clone()))));
-    }
-    until("refusals", || flood.refused.load(Relaxed) > 100).await;
-    hasty.shutdown().await;
+    let (hasty, calls) = (Arc::new(Flood::default()), connect(node.address()).await);
+    callers.spawn(keep_giving_up(calls, Arc::clone(&hasty), 4));
+    until("refusals", || hasty.refused.load(Relaxed) > 100).await;
     let (bystander, served) = (connect(node.address()).await, flood.served.load(Relaxed));
     for _ in 0..5 {
         assert!(!join_all((0..16).map(|_| put(bystander.clone()))).await.contains(&false));
@@ -116,7 +127,23 @@ async fn patient_callers_wait_and_a_flood_whose_callers_give_up_is_refused_alone
     })
     .await;
 
+    assert_eq!(flood.refused.load(Relaxed), 0);
     assert!(callers.try_join_next().is_none(), "a caller has failed");
     callers.shutdown().await;
     until("the full share", || share(&node) == FULL_SHARE).await;
+}
+
+/// A slow disk lets one connection's streams carry about 2,000 puts a second, and leaves the threads idle.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_queue_in_front_of_the_streams_of_a_calm_node_is_emptied_by_refusals() {
+    let mut node = NodeOptions::new().default_plugin().shards(1).create();
+    let disk = BadDisk::of(&mut node);
+    node.restart();
+    disk.slow(Duration::from_millis(100));
+    let (flood, mut callers) = (Arc::new(Flood::default()), JoinSet::new());
+    callers.spawn(keep_giving_up(connect(node.address()).await, Arc::clone(&flood), 5));
+    until("refusals", || flood.refused.load(Relaxed) > 100).await;
+    let served = flood.served.load(Relaxed);
+    until("the flood to be served in part", || flood.served.load(Relaxed) > served + 3000).await;
+    assert!(callers.try_join_next().is_none(), "a caller has failed");
 }

@@ -2,6 +2,9 @@
 //!
 //! Under a fixed low limit, watches and keep-alives leave no stream for a get. Under a fixed high one, a burst
 //! of calls takes all of the node's requests, instead of waiting in its client.
+//!
+//! A client that queues without a bound ends up sending each call just before its deadline, and resets it at once.
+//! Only refusals empty that queue. So after such resets the limit rises, and the calls beyond the share are refused.
 
 use std::{
     collections::BTreeMap,
@@ -11,6 +14,7 @@ use std::{
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
     task::{Context, Poll, Waker, ready},
+    time::{Duration, Instant},
 };
 
 use futures::{FutureExt, task::AtomicWaker};
@@ -22,6 +26,12 @@ use crate::ingress::{connection::MAX_LOCAL_RESETS, limits::pressure::Share};
 
 /// A smaller change of the limit is not announced, unless it is a quarter of the share.
 const STEP: usize = 32;
+/// Refusals begin when the calls that were given up outnumber the answered ones by this many.
+const MOST_LOSSES: usize = 16;
+/// They end after this time, because the callers may have become patient.
+const REFUSING: Duration = Duration::from_secs(1);
+/// The limit during refusals, in full shares.
+const REFUSING_SHARES: usize = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Side {
@@ -68,6 +78,8 @@ pub(in crate::ingress::connection) struct Streams {
     /// The streams that were opened since the last turn, or since there was nothing to read.
     burst: usize,
     turn: Option<JoinHandle<()>>,
+    losses: usize,
+    refuses_until: Option<Instant>,
 }
 
 impl Streams {
@@ -88,6 +100,8 @@ impl Streams {
             newest: 0,
             burst: 0,
             turn: None,
+            losses: 0,
+            refuses_until: None,
         }
     }
 
@@ -106,8 +120,12 @@ impl Streams {
     pub(super) fn adjust(&mut self, connection: &Waker) -> Option<usize> {
         self.lasting.upgrade()?.register(connection);
         let lasting = self.lasting.strong_count().saturating_sub(1);
+        if self.refuses_until.take_if(|until| *until <= Instant::now()).is_some() {
+            self.share.set_refuses(false);
+        }
         // Long answers alone could use up a lowered share.
         let (share, beside) = match self.share.lowered() {
+            _ if self.refuses_until.is_some() => (REFUSING_SHARES * self.share.full(), lasting),
             Some(lowered) => (lowered, lasting.max(self.answering)),
             None => (self.share.full(), lasting),
         };
@@ -155,6 +173,15 @@ impl Streams {
         Ok(())
     }
 
+    /// A reset that comes after the whole answer also takes that answer back. The end of a watch or scan is no loss.
+    fn note_reset(&mut self, stream: u32) {
+        self.losses += self.open.get(&stream).map_or(2, |it| usize::from(!it.is_answering));
+        if self.losses >= MOST_LOSSES {
+            (self.losses, self.refuses_until) = (0, Some(Instant::now() + REFUSING));
+            self.share.set_refuses(true);
+        }
+    }
+
     /// Follows a frame, and forgets its stream once that is reset, or both sides have ended it.
     pub(super) fn note(&mut self, head: Head, side: Side) {
         let ends = matches!(head.kind, DATA | HEADERS) && head.has(END_STREAM);
@@ -162,9 +189,12 @@ impl Streams {
         if !ends && !answers && head.kind != RESET {
             return;
         }
+        if head.kind == RESET && side == Side::Client {
+            self.note_reset(head.stream);
+        }
         let Some(stream) = self.open.get_mut(&head.stream) else { return };
         if answers && !std::mem::replace(&mut stream.is_answering, true) {
-            self.answering += 1;
+            (self.answering, self.losses) = (self.answering + 1, self.losses.saturating_sub(1));
         }
         if head.kind == RESET || ends && stream.ended.replace(side).is_some_and(|it| it != side) {
             self.answering -= usize::from(stream.is_answering);
