@@ -37,6 +37,8 @@ type Callers = Queue<oneshot::Sender<Arc<Permit>>>;
 /// Work begins while less than `size` of cost is under way. The size follows the time that work takes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Window {
+    /// The size falls below `least`, down to this, only while work takes seconds, as over a full link.
+    pub floor: u64,
     pub least: u64,
     pub size: u64,
     pub most: u64,
@@ -44,7 +46,8 @@ pub(crate) struct Window {
 
 impl Window {
     fn fixed(size: usize) -> Self {
-        Window { least: size as u64, size: size as u64, most: size as u64 }
+        let size = size as u64;
+        Window { floor: size, least: size, size, most: size }
     }
 }
 

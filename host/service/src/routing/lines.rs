@@ -16,10 +16,11 @@ pub(crate) const EXPENSIVE_FUEL: u64 = 100_000;
 const PROPOSAL_BYTES: usize = 8 << 10;
 const COMMAND_BYTES: usize = 128;
 
+const LEAST_FUEL: u64 = MAX_ENTRY_COST / 16;
 const FUEL: Window =
-    Window { least: MAX_ENTRY_COST / 16, size: MAX_ENTRY_COST, most: MAX_ENTRY_COST };
-const BYTES: Window = Window { least: 8 << 20, size: 32 << 20, most: 32 << 20 };
-const COMMANDS: Window = Window { least: 16, size: 64, most: 1 << 16 };
+    Window { floor: LEAST_FUEL, least: LEAST_FUEL, size: MAX_ENTRY_COST, most: MAX_ENTRY_COST };
+const BYTES: Window = Window { floor: 256 << 10, least: 8 << 20, size: 8 << 20, most: 32 << 20 };
+const COMMANDS: Window = Window { floor: 2, least: 16, size: 64, most: 1 << 16 };
 
 #[derive(Debug)]
 pub(crate) struct Lines {

@@ -12,6 +12,8 @@ use crate::admission::overload::Overload;
 
 /// The window shrinks while work takes longer than this, once it has begun.
 const LONGEST_WORK: Duration = Duration::from_millis(500);
+/// It shrinks below its least size while work takes longer than this.
+const SLOWEST_WORK: Duration = Duration::from_secs(2);
 /// Without a known leader, the work under way is given up after this long without an answer.
 const LOST_AFTER: Duration = Duration::from_secs(1);
 
@@ -184,12 +186,16 @@ impl<T> Queue<T> {
         }
         // Other shards and nodes fill the same threads, which only the time shows.
         let aim = self.overload.allowed_wait(now).map_or(LONGEST_WORK, |wait| wait / 2);
-        let Window { least, size, most } = self.window;
-        let scaled = |cost: u64| (cost as f64 * aim.div_duration_f64(self.took).min(2.0)) as u64;
-        if self.took > aim {
-            self.window.size = scaled(work.depth).clamp(least, size);
-        } else if size < most {
-            self.window.size = scaled(work.depth).clamp(size, most);
-        }
+        let Window { floor, least, size, most } = self.window;
+        // The cost that would have taken this long.
+        let fitting =
+            |time: Duration| (work.depth as f64 * time.div_duration_f64(self.took).min(2.0)) as u64;
+        self.window.size = if self.took > SLOWEST_WORK {
+            fitting(SLOWEST_WORK).clamp(floor, size.min(least))
+        } else if self.took > aim {
+            fitting(aim).min(size).max(fitting(SLOWEST_WORK).max(size).min(least))
+        } else {
+            fitting(aim).clamp(size, most)
+        };
     }
 }

@@ -4,7 +4,7 @@ use futures::FutureExt;
 
 use super::*;
 
-const WINDOW: Window = Window { least: 1, size: 8, most: 8 };
+const WINDOW: Window = Window { floor: 1, least: 1, size: 8, most: 8 };
 /// The worker of these tests takes this long for a call, so it serves 100 a second.
 const WORK_MS: u64 = 10;
 const TIMEOUT_MS: u64 = 10_000;
@@ -95,6 +95,13 @@ fn a_window_that_holds_seconds_of_work_shrinks() {
     let wide = Window { size: 400, most: 400, ..WINDOW };
     let answers = play(wide, 2000, 0..0, |ms| 3 * every(WORK_MS, ms));
     assert!(count(&answers.served, 10_000..30_000) > 1900);
+}
+
+#[test]
+fn a_window_whose_least_size_outlasts_its_callers_shrinks_below_that() {
+    let wide = Window { floor: 1, least: 800, size: 800, most: 800 };
+    let answers = play(wide, 5000, 0..0, |ms| 3 * every(WORK_MS, ms));
+    assert!(count(&answers.served, 20_000..30_000) > 950);
 }
 
 #[test]
