@@ -1,5 +1,6 @@
 """Starts and administers clusters of RaftKV."""
 
+import os
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -7,6 +8,7 @@ from typing import Any
 
 from bench import Bench
 from cluster import Cluster, Credentials, Node
+from links import Links
 from processes import Command, run
 
 REPLICAS = 3
@@ -50,6 +52,26 @@ def start(bench: Bench, setup: Setup = DEFAULTS) -> Cluster:
     return cluster
 
 
+def start_behind(
+    bench: Bench, links: Links, shards: int, first_env: Callable[[Path], dict[str, str]] = lambda _: {}
+) -> Cluster:
+    """Three nodes that reach each other through `links`. The first gets more variables, from the cluster's folder."""
+    cluster = Cluster(bench.folder("raftkv"), generator=[bench.options.programs / "raft-kv-benchmark"])
+    ports = [bench.port() for _ in range(3)]
+    members = ",".join(f"node{number}=127.0.0.1:{port}" for number, port in enumerate(ports))
+
+    def route(source: int, target: int) -> str:
+        return f"node{target}=127.0.0.1:{links.relay(lambda _: source, target, ports[target])}"
+
+    for number, port in enumerate(ports):
+        routes = ",".join(route(number, other) for other in range(3) if other != number)
+        env = {**os.environ, "RAFT_KV_PEERS": routes, **(first_env(cluster.folder) if number == 0 else {})}
+        flags = ["--cluster", members, "--shards", shards]
+        _add_node(cluster, bench.options.programs, f"node{number}", port, flags, env=env)
+    wait_until_serving(cluster)
+    return cluster
+
+
 def base(bench: Bench) -> Path | None:
     """The folder of the earlier build, if there is one. The section then names that build."""
     if folder := bench.options.base:
@@ -63,11 +85,10 @@ def _slots(shards: int) -> int:
     return 256 if shards <= 256 else min(1 << (4 * shards - 1).bit_length(), 16384)
 
 
-def _add_node(cluster: Cluster, programs: Path, name: str, port: int, flags: Command) -> Node:
+def _add_node(cluster: Cluster, programs: Path, name: str, port: int, flags: Command, **launch: Any) -> Node:
     folder = cluster.folder / name
-    cluster.nodes.append(
-        Node(folder, port, [programs / "raft-kv", "--node-id", name, "--data-dir", folder, "--port", port, *flags])
-    )
+    command = [programs / "raft-kv", "--node-id", name, "--data-dir", folder, "--port", port, *flags]
+    cluster.nodes.append(Node(folder, port, command, **launch))
     return cluster.nodes[-1]
 
 

@@ -23,6 +23,7 @@ from . import (
     scale_out,
     shards,
     sleepers,
+    strain,
     tls,
     transactions,
     watch,
@@ -57,6 +58,7 @@ SCENARIOS = {
         overload,
         backup,
         recovery,
+        strain,
         plugin_cost,
     )
 }

@@ -43,20 +43,7 @@ class Subject:
 
 
 def start_raftkv(bench: Bench, links: Links, fault: str) -> Subject:
-    cluster = Cluster(bench.folder("raftkv"))
-    ports = [bench.port() for _ in range(3)]
-    members = ",".join(f"node{number}=127.0.0.1:{port}" for number, port in enumerate(ports))
-
-    def route(source: int, target: int) -> str:
-        return f"node{target}=127.0.0.1:{links.relay(lambda _: source, target, ports[target])}"
-
-    for number, port in enumerate(ports):
-        folder = cluster.folder / f"node{number}"
-        routes = ",".join(route(number, other) for other in range(3) if other != number)
-        env = {**os.environ, "RAFT_KV_PEERS": routes, **(prepare(fault, cluster.folder) if number == 0 else {})}
-        flags = ["--node-id", folder.name, "--data-dir", folder, "--port", port, "--cluster", members, "--shards", 1]
-        cluster.nodes.append(Node(folder, port, [bench.options.programs / "raft-kv", *flags], env=env))
-    raftkv.wait_until_serving(cluster)
+    cluster = raftkv.start_behind(bench, links, 1, partial(prepare, fault))
     for shard in "meta", "shard_0":
         run(raftkv.client(bench, cluster, "shard", "transfer-leader", shard, "node0"))
     return Subject(cluster, 0, ("PUT", "/kv/key", "value"))
