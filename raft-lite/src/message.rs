@@ -391,6 +391,17 @@ impl RaftMessage {
         self.kind == eraftpb::MessageType::MsgAppend as i32
     }
 
+    /// Whether it is a follower's response to an append.
+    pub fn is_acknowledgement(&self) -> bool {
+        self.kind == eraftpb::MessageType::MsgAppendResponse as i32
+    }
+
+    /// Whether both messages carry entries for the same place of one replica's log.
+    pub fn repeats(&self, other: &RaftMessage) -> bool {
+        let place = |it: &RaftMessage| (it.group, it.to, it.term, it.index, it.entries.is_empty());
+        !self.entries.is_empty() && place(self) == place(other)
+    }
+
     /// Whether it is a follower's response to an append or a heartbeat.
     pub(crate) fn is_echo(&self) -> bool {
         use eraftpb::MessageType::{MsgAppendResponse, MsgHeartbeatResponse};

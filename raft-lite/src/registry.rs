@@ -72,6 +72,11 @@ impl Registry {
         sum
     }
 
+    /// The answers of `look` for all replicas.
+    pub(crate) fn find_all<T>(&self, look: impl Fn(&GroupShared) -> Option<T>) -> Vec<T> {
+        self.groups.read().values().filter_map(|shared| look(shared)).collect()
+    }
+
     pub(crate) fn all(&self) -> Vec<Arc<GroupShared>> {
         self.groups.read().values().cloned().collect()
     }

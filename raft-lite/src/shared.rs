@@ -16,7 +16,7 @@ use std::{
 use parking_lot::RwLock;
 
 use applied::AppliedState;
-use parts::{ChangeQueue, ElectionCounts, Halt, Lease, ReplicatedTime};
+use parts::{ChangeQueue, ElectionCounts, Halt, Lag, Lease, ReplicatedTime};
 pub(crate) use standing::Observer;
 use standing::Standing;
 
@@ -132,6 +132,7 @@ pub(crate) struct GroupShared {
     needs_room: AtomicBool,
     pub(crate) standing: Standing,
     lease: Lease,
+    lag: Lag,
     asleep: AtomicBool,
     /// The group's members and epoch, as far as the worker knows.
     members: RwLock<(Arc<Membership>, Epoch)>,
@@ -170,6 +171,7 @@ impl GroupShared {
             needs_room: AtomicBool::new(false),
             standing: Standing::new(),
             lease: Lease::new(membership.is_sole_voter(replica)),
+            lag: Lag::default(),
             asleep: AtomicBool::new(false),
             members: RwLock::new((Arc::new(membership), epoch)),
             changes: ChangeQueue::default(),
@@ -334,6 +336,16 @@ impl GroupShared {
         self.state.index()
     }
 
+    /// Takes in the index that the leader has applied.
+    pub(crate) fn hear_applied(&self, leaders: Index, now: BootTime) {
+        self.lag.hear(leaders, self.applied(), now);
+    }
+
+    /// For how long this replica has lacked an entry that a leader has applied. A halted one does not lag.
+    pub(crate) fn lag(&self, now: BootTime) -> Duration {
+        if self.halted().is_some() { Duration::ZERO } else { self.lag.at(self.applied(), now) }
+    }
+
     /// The answer to a read whose index is applied.
     pub(crate) fn read_result(&self) -> Result<Index, RequestError> {
         let applied = self.applied();
@@ -472,6 +484,21 @@ mod tests {
             shared.publish(role, leader, term, 6);
         }
         assert_eq!(shared.elections(), Elections { campaigns: 2, leader_changes: 2 });
+    }
+
+    #[test]
+    fn a_replica_lags_from_the_time_that_it_heard_of_an_index_until_it_has_applied_that() {
+        let shared =
+            GroupShared::new(GroupId(1), ReplicaId(1), Index(6), Membership::default(), Epoch(1));
+        let at = Duration::from_secs;
+        shared.hear_applied(Index(9), at(10));
+        shared.hear_applied(Index(20), at(12));
+        shared.state.advance(Index(8), &[]);
+        assert_eq!(shared.lag(at(15)), at(5));
+        shared.state.advance(Index(9), &[]);
+        assert_eq!(shared.lag(at(15)), at(0));
+        shared.hear_applied(Index(20), at(16));
+        assert_eq!(shared.lag(at(17)), at(1));
     }
 
     /// The worker advertises each change that it takes as applied.

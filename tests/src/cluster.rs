@@ -412,6 +412,11 @@ impl Cluster {
         [&self.links[&(one, other)], &self.links[&(other, one)]]
     }
 
+    /// The disk of a node of a [faulty](ClusterOptions::faulty) cluster.
+    pub fn disk(&self, place: usize) -> &BadDisk {
+        &self.disks[place]
+    }
+
     /// Cuts all links of a node.
     pub fn isolate(&self, place: usize) {
         for other in (0..self.size()).filter(|other| *other != place) {

@@ -27,13 +27,15 @@ enum State {
     Cut,
     Flapping { since: Instant, phase: Duration },
     Lossy,
+    StallsAbove(usize),
     Brief { life: Duration, bytes_per_second: u32 },
 }
 
 impl State {
-    fn is_cut(self) -> bool {
+    fn holds_back(self, bytes: usize) -> bool {
         match self {
             Self::Whole | Self::Lossy | Self::Brief { .. } => false,
+            Self::StallsAbove(most) => bytes > most,
             Self::Cut => true,
             Self::Flapping { since, phase } => {
                 (since.elapsed().as_nanos() / phase.as_nanos()).is_multiple_of(2)
@@ -96,6 +98,11 @@ impl Proxy {
         self.set(State::Lossy);
     }
 
+    /// Acts as TCP does on a path with a wrong MTU: a direction of a connection stalls at its first larger packet.
+    pub fn stall_above(&self, bytes: usize) {
+        self.set(State::StallsAbove(bytes));
+    }
+
     /// Closes each connection when it is this old, as a gateway with a time limit does, and forwards at this rate.
     pub fn limit(&self, life: Duration, bytes_per_second: u32) {
         self.set(State::Brief { life, bytes_per_second });
@@ -129,9 +136,9 @@ impl Shared {
     }
 
     /// Waits until a packet has crossed the link.
-    fn pass(&self) -> io::Result<()> {
+    fn pass(&self, bytes: usize) -> io::Result<()> {
         let mut state = self.lock();
-        while state.is_cut() && !self.is_over() {
+        while state.holds_back(bytes) && !self.is_over() {
             state =
                 self.changed.wait_timeout(state, POLL).unwrap_or_else(PoisonError::into_inner).0;
         }
@@ -157,7 +164,7 @@ impl Shared {
     }
 
     fn connect(self: Arc<Self>, near: TcpStream) {
-        let Ok(far) = self.pass().and_then(|()| TcpStream::connect(self.target)) else { return };
+        let Ok(far) = self.pass(0).and_then(|()| TcpStream::connect(self.target)) else { return };
         let (Ok(near_too), Ok(far_too)) = (near.try_clone(), far.try_clone()) else { return };
         let back = Arc::clone(&self);
         thread::spawn(move || back.copy(far_too, near_too));
@@ -184,7 +191,7 @@ impl Shared {
             match from.read(&mut buffer) {
                 Ok(0) => return Ok(()),
                 Ok(length) => {
-                    self.pass()?;
+                    self.pass(length)?;
                     to.write_all(&buffer[..length])?;
                     if let State::Brief { bytes_per_second, .. } = state {
                         thread::sleep(Duration::from_secs(length as u64) / bytes_per_second);

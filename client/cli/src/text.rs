@@ -83,6 +83,10 @@ pub fn status(status: &StatusResponse) -> String {
         // Writing to a string cannot fail.
         let _ = writeln!(text, "{} is not serving: {}", shard.name, escape(&shard.reason));
     }
+    for shard in status.shards.iter().filter(|shard| shard.lag_ms > 0) {
+        let lag = time(shard.lag_ms.div_ceil(1000));
+        let _ = writeln!(text, "{} lags by {lag}, so its leader answers its reads", shard.name);
+    }
     for shard in status.shards.iter().filter(|shard| shard.time_ahead_ms > 0) {
         let ahead = time(shard.time_ahead_ms.div_ceil(1000));
         let _ = writeln!(

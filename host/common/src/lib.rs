@@ -13,3 +13,4 @@ pub mod files;
 pub mod folders;
 pub mod refusals;
 pub mod trace;
+pub mod track_record;

@@ -7,7 +7,7 @@
 //!
 //! - Each peer's queue is bounded in bytes ([`outbox`]). Raft messages are dropped when it is full
 //!   or disconnected, and Raft resends them.
-//! - Small messages overtake queued large appends.
+//! - Heartbeats and votes take a second link on the same path, the *express link*, so they never wait behind data.
 //! - Each call begins with an exchange of hellos. A peer is refused, with the reason, if it has
 //!   another protocol version, cluster, node id or election timeout than expected, or lacks the
 //!   cluster's feature level ([`levels`]).
@@ -181,6 +181,8 @@ pub struct PeerStatus {
     pub connected: bool,
     /// Whether that connection leads through a third node.
     pub is_relayed: bool,
+    /// Whether the connections to it keep breaking.
+    pub is_unsteady: bool,
     /// Raft messages dropped because the queue was full or disconnected.
     pub dropped_messages: u64,
     /// The frames sent to it.
@@ -298,7 +300,8 @@ impl Network {
             address: peer.config.address.clone(),
             connected: peer.is_connected(),
             is_relayed: peer.relay().is_some(),
-            dropped_messages: peer.outbox.dropped(),
+            is_unsteady: peer.is_unsteady(),
+            dropped_messages: peer.outbox.dropped() + peer.express.dropped(),
             sent: peer.sent.total(),
         };
         self.peers.read().values().map(status).collect()
@@ -365,7 +368,7 @@ impl Transport for Network {
         // The lock is not held during the write.
         let peer = self.peers.read().get(&to).cloned();
         if let Some(peer) = peer {
-            peer.outbox.push_messages(messages);
+            peer.send(messages);
         }
     }
 

@@ -10,6 +10,7 @@ mod counters;
 mod endpoint;
 mod pace;
 mod places;
+mod record;
 mod room;
 mod trace;
 
@@ -32,6 +33,7 @@ use super::{Entries, KeyspaceId};
 pub use endpoint::Endpoint;
 use pace::Pace;
 use places::{LineId, Place, Places, Reserve, Ticket};
+use record::Record;
 pub(super) use room::{Room, Seat};
 
 /// The parts of a call that need the node's libraries, and that the TypeScript test kit runs too.
@@ -50,6 +52,8 @@ const CLOSED_CALLS: usize = 8192;
 const LINES: u64 = 16;
 /// And its retries in this many, so that a call that has failed once does not queue behind those that keep failing.
 const RETRY_LINES: u8 = 4;
+/// The failing endpoints that a node names.
+const MAX_NAMED: usize = 16;
 /// A call that waits for its rate notices a new one after this time.
 const RATE_CHECK: Duration = Duration::from_secs(1);
 
@@ -74,12 +78,13 @@ struct Load {
     /// Its one place is that of the call that begins next, if the endpoint has a rate.
     gate: Arc<Places>,
     pace: Pace,
+    record: Record,
 }
 
 impl Default for Load {
     fn default() -> Self {
-        let (room, places, pace) = Default::default();
-        Load { room, places, gate: Arc::new(Places::new(1, Reserve::default())), pace }
+        let (room, places, pace, record) = Default::default();
+        Load { room, places, gate: Arc::new(Places::new(1, Reserve::default())), pace, record }
     }
 }
 
@@ -143,6 +148,13 @@ impl Endpoints {
         Arc::clone(&self.hashed.lock())
     }
 
+    /// The first few endpoints whose calls keep failing.
+    pub(crate) fn failing(&self) -> Vec<String> {
+        let (by_name, now) = (self.by_name.lock(), Instant::now());
+        let failing = by_name.iter().filter(|(_, entry)| entry.load.record.is_failing(now));
+        failing.map(|(name, _)| name.clone()).take(MAX_NAMED).collect()
+    }
+
     /// Whether this node has an endpoint of this name.
     pub fn has(&self, name: &str) -> bool {
         self.by_name.lock().contains_key(name)
@@ -189,12 +201,12 @@ impl Endpoints {
                 }
                 sleep_until(due.min(now + RATE_CHECK).into()).await;
             };
-            start = Some((at_gate, load, due));
+            start = Some((at_gate, due));
         }
         let at_node = Arc::clone(&self.places).take(ticket).await;
         // A reload may have changed or removed it meanwhile.
         let endpoint = self.entry(name)?.endpoint;
-        Ok(Turn { endpoint, start, _at_node: at_node, at_endpoint })
+        Ok(Turn { endpoint, load, start, _at_node: at_node, at_endpoint })
     }
 
     fn entry(&self, name: &str) -> Result<Entry, String> {
@@ -211,7 +223,8 @@ impl Endpoints {
 /// The right to one attempt. One that is not used costs none of the rate.
 pub(super) struct Turn {
     endpoint: Arc<Endpoint>,
-    start: Option<(Place, Arc<Load>, Instant)>,
+    load: Arc<Load>,
+    start: Option<(Place, Instant)>,
     _at_node: Place,
     at_endpoint: Place,
 }
@@ -225,7 +238,9 @@ impl Turn {
         clock: impl Fn() -> u64,
         room: impl Future<Output = ()>,
     ) -> Result<Outcome, Again> {
-        let result = self.attempt(letter, attempts, &clock, room).await.or_else(|again| {
+        let result = self.attempt(letter, attempts, &clock, room).await;
+        self.load.record.note(result.is_err(), Instant::now());
+        let result = result.or_else(|again| {
             let Endpoint { name, settings, .. } = &*self.endpoint;
             self.at_endpoint.failing_until = Some(Instant::now() + 2 * settings.timeout);
             attempts.after_failure(name, again, clock())
@@ -248,8 +263,8 @@ impl Turn {
             Ok(request) => request,
             Err(reason) => return Ok(End::invalid(&reason)),
         };
-        if let Some((_at_gate, load, due)) = self.start.take() {
-            load.pace.begin(due);
+        if let Some((_at_gate, due)) = self.start.take() {
+            self.load.pace.begin(due);
         }
         attempts.begin(clock());
         let timeout = request.timeout().copied().unwrap_or(endpoint.settings.timeout);

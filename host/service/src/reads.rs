@@ -48,6 +48,8 @@ pub(super) use recall::{Reach, is_lasting};
 
 /// More queries than these are a long read.
 const INLINE_QUERIES: usize = 512;
+/// A read that waits for this node's replica looks this often whether the replica is avoided.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Reads shards, at this node's replica or another's. See the module.
 pub(super) struct Reads {
@@ -317,6 +319,9 @@ impl Reads {
             // A read has no effect, so it can be retried elsewhere.
             route.forget_leader();
             self.check_retryable(&error, route)?;
+            if !self.routing.is_elsewhere(route) {
+                return Err(ServiceError::of_rejection(Rejection::SlotNotOwned, &route.name));
+            }
             match target {
                 Some(node) if matches!(error, RequestError::Unavailable(_)) => {
                     unable.insert(node);
@@ -426,6 +431,35 @@ impl Reads {
         self.await_confirmation(route, options, ask).await
     }
 
+    /// Waits for Raft's answer. A read at a replica that has begun to lag is routed again.
+    async fn confirmation<T>(
+        &self,
+        route: &ShardRoute,
+        mut answer: oneshot::Receiver<Result<T, RequestError>>,
+        deadline: Instant,
+    ) -> Result<Result<T, RequestError>, ServiceError> {
+        loop {
+            let until = deadline.min(Instant::now() + LOOK_EVERY);
+            if let Ok(result) = timeout_at(until.into(), &mut answer).await {
+                return Ok(result.unwrap_or(Err(RequestError::Stopping)));
+            }
+            if until == deadline {
+                let cause = match self.routing.lag_of(route.group) {
+                    Some(lag) => format!("the replica on this node is {lag:.1?} behind its leader"),
+                    None => "its leader could not confirm in time that it leads".to_owned(),
+                };
+                let reason = cause + &self.routing.lost_majority(route.group);
+                return Err(ServiceError::ShardUnavailable {
+                    shard: route.name.to_string(),
+                    reason,
+                });
+            }
+            if self.routing.leaves_to_leader(route.group) {
+                return Err(ServiceError::of_rejection(Rejection::SlotNotOwned, &route.name));
+            }
+        }
+    }
+
     /// Asks Raft to confirm a read, until it does or refuses for good.
     async fn await_confirmation<'a>(
         &self,
@@ -447,19 +481,7 @@ impl Reads {
                 yield_now().await;
                 drop(question);
             }
-            let result = match timeout_at(deadline.into(), receiver).await {
-                Ok(result) => result.unwrap_or(Err(RequestError::Stopping)),
-                Err(_) => {
-                    return Err(ServiceError::ShardUnavailable {
-                        shard: route.name.to_string(),
-                        reason: format!(
-                            "its leader could not confirm in time that it leads{}",
-                            self.routing.lost_majority(route.group)
-                        ),
-                    });
-                }
-            };
-            match result {
+            match self.confirmation(route, receiver, deadline).await? {
                 Ok(_) => return Ok(()),
                 // Wait for a new leader.
                 Err(RequestError::NotLeader { .. }) if !options.direct => pauses.wait().await,

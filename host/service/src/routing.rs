@@ -7,6 +7,7 @@
 mod closed;
 mod fronts;
 mod keyspaces;
+mod lagging;
 mod leaders;
 mod level;
 mod lines;
@@ -126,6 +127,8 @@ pub struct Routing {
     meta: Arc<MetaWatch>,
     table: RwLock<Arc<RoutingTable>>,
     sources: Mutex<Sources>,
+    /// The replicas here whose reads go to their leaders.
+    avoided: RwLock<BTreeSet<GroupId>>,
 }
 
 /// The inputs that the routes were built from.
@@ -149,6 +152,7 @@ impl Routing {
             info: node.info.clone(),
             table: RwLock::new(Arc::new(RoutingTable::empty(node.info.slots))),
             sources: Mutex::default(),
+            avoided: RwLock::default(),
             meta,
         };
         routing.update_table();

@@ -158,6 +158,7 @@ impl Group {
             }
             Some(leaders) if tells_state(kind) => {
                 self.replica.shared.state.expect(self.replica.node.raft.term, leaders);
+                self.replica.shared.hear_applied(Index(leaders.index), now);
             }
             _ => {}
         }

@@ -41,6 +41,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
+    time::Instant,
 };
 
 use parking_lot::{Mutex, RwLock};
@@ -274,10 +275,11 @@ impl EngineLogStore {
             .put(STORE_GROUP.0, MARKER_KEY.to_vec(), self.nonce.marker(write))
             .expect("the key is not one of raft-engine's own");
         tail.has_failed = true;
+        let began = Instant::now();
         without_panic(|| self.engine.write(&mut batch, true)).map_err(LogStoreError::Write)?;
         tail.has_failed = false;
         tail.last_write = write;
-        self.progress.note(write);
+        self.progress.note(write, began.elapsed());
         if tail.pending.is_empty() {
             // The batch is empty again, and keeps its memory.
             tail.pending = Pending::from(batch);

@@ -1,7 +1,9 @@
 //! How busy the runtime is, for monitoring.
 
+use std::time::Duration;
+
 use super::MultiRaft;
-use crate::{shared::Elections, work::Work};
+use crate::{shared::Elections, types::GroupId, work::Work};
 
 /// How full a bounded queue is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,6 +30,17 @@ pub struct Activity {
 }
 
 impl MultiRaft {
+    /// For how long this node's replica of a group has lacked an entry that its leader has applied.
+    pub fn lag(&self, group: GroupId) -> Duration {
+        self.registry.with(group, |shared| shared.lag(self.clock.now())).unwrap_or_default()
+    }
+
+    /// The replicas whose [lag](MultiRaft::lag) is at least `least`. Visits every group: not for a hot path.
+    pub fn lags(&self, least: Duration) -> Vec<(GroupId, Duration)> {
+        let now = self.clock.now();
+        self.registry.find_all(|it| Some((it.group, it.lag(now))).filter(|(_, lag)| *lag >= least))
+    }
+
     /// The runtime's queues and elections. Visits every group: not for a hot path.
     pub fn activity(&self) -> Activity {
         let inboxes = self.inboxes.iter();

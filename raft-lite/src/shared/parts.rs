@@ -96,6 +96,32 @@ impl Lease {
     }
 }
 
+/// How long a follower has been behind: the age of an index that its leader had applied, and it has not.
+#[derive(Debug, Default)]
+pub(super) struct Lag {
+    /// Written after `heard_at`. It is replaced only once the replica has applied it.
+    goal: AtomicU64,
+    /// In nanoseconds of boot time.
+    heard_at: AtomicU64,
+}
+
+impl Lag {
+    #[inline]
+    pub(super) fn hear(&self, leaders: Index, applied: Index, now: BootTime) {
+        if self.goal.load(Ordering::Relaxed) <= applied.0 {
+            self.heard_at.store(now.as_nanos() as u64, Ordering::Relaxed);
+            self.goal.store(leaders.0, Ordering::Release);
+        }
+    }
+
+    pub(super) fn at(&self, applied: Index, now: BootTime) -> Duration {
+        if self.goal.load(Ordering::Acquire) <= applied.0 {
+            return Duration::ZERO;
+        }
+        now.saturating_sub(Duration::from_nanos(self.heard_at.load(Ordering::Relaxed)))
+    }
+}
+
 /// Changes that the applier has applied and the worker has not taken up, in the order of the log.
 #[derive(Debug, Default)]
 pub(super) struct ChangeQueue {

@@ -462,8 +462,7 @@ fn what_nodes_say_to_each_other_stays_as_it_is() {
         messages: vec![vec![8].into()],
         requests: vec![request],
         responses: vec![response],
-        refusal: None,
-        folders: None,
+        ..Default::default()
     };
     let change = ChangeOrder { group: 1, epoch: 2, change: vec![3].into() };
     let order = Order { kind: Some(Kind::Change(change)) };

@@ -25,6 +25,7 @@ mod partitions;
 mod pauses;
 mod power;
 mod reads;
+mod real_work;
 mod recovery;
 mod sleep;
 mod strangers;

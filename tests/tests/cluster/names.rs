@@ -103,8 +103,11 @@ fn a_member_is_not_ready_until_it_has_reached_another() {
     resolver.set("node1.test", Duration::ZERO, HERE);
     wait_until_it_writes(&mut cluster);
     cluster.kill(0);
-    cluster.wait_for_connections();
-    assert_eq!(cluster.request(1, "GET", "/readyz", "").status, 200, "it has reached one");
+    wait_until_it_says(
+        cluster.node(1),
+        "/readyz",
+        "no steady majority of most shards: missing are",
+    );
 }
 
 #[test]

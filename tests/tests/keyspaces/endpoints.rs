@@ -6,7 +6,11 @@ use std::{
     collections::BTreeSet,
     fs,
     process::Command,
-    sync::{Mutex, mpsc},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU16, Ordering},
+        mpsc,
+    },
     thread,
     time::Duration,
 };
@@ -207,6 +211,25 @@ async fn each_request_stays_at_its_endpoint_and_each_answer_has_its_outcome() {
     assert!(shop.outcome(inherited).await.starts_with("unknown"));
     shop.send("api", own, "\n").await;
     assert!(shop.outcome(own).await.starts_with("refused 404"));
+}
+
+#[tokio::test]
+async fn an_endpoint_that_keeps_failing_is_named_until_it_answers() {
+    let status = Arc::new(AtomicU16::new(502));
+    let answer = Arc::clone(&status);
+    let mock = MockEndpoint::start(move |_| Some(Response::new(answer.load(Ordering::Relaxed))));
+    let site = Site::start(NodeOptions::new(), &entry("api", &mock, "")).await;
+    let shop = site.tenant("shop", &["api"]).await;
+    let is_named = || {
+        let cluster = site.node.http().get("/admin/cluster").unwrap().text();
+        cluster.contains("node1 keeps failing to call the endpoint api")
+    };
+    for number in 0..20 {
+        shop.send("api", &format!("GET /{number}"), "").await;
+    }
+    wait_for("the fault", PATIENCE, || is_named().then_some(()));
+    status.store(200, Ordering::Relaxed);
+    wait_for("its end", PATIENCE, || (!is_named()).then_some(()));
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod drawn;
 mod features;
 mod operations;
 mod report;
@@ -23,6 +24,19 @@ fn cut_link() {
 #[test]
 fn hung_disk() {
     row::check(FaultKind::HungDisk);
+}
+
+#[test]
+fn a_drawn_fault() {
+    drawn::check(drawn::Fault::draw(&mut generator()));
+}
+
+#[test]
+#[ignore = "the whole table is slow: make test-long TESTS=majority"]
+fn more_drawn_faults() {
+    let mut random = generator();
+    let faults = [(); 6].map(|()| drawn::Fault::draw(&mut random));
+    std::thread::scope(|scope| _ = faults.map(|fault| scope.spawn(move || drawn::check(fault))));
 }
 
 macro_rules! other_rows {

@@ -1,12 +1,14 @@
 //! Keeping the connection to one node.
 
 use std::{
+    convert::Infallible,
     io::{self, ErrorKind},
     sync::{Arc, Weak, atomic::Ordering},
     time::Duration,
 };
 
 use futures::{StreamExt, stream::FuturesUnordered};
+use raft_kv_common::beat::next_beat;
 use raft_kv_pacing::Backoff;
 use raft_kv_proto::v1::{Hello, PeerFrame, raft_client::RaftClient};
 use raft_kv_tls::TlsError;
@@ -20,9 +22,9 @@ use super::{
     MAX_FRAME_BYTES, Network, Peer, PeerConfig, Route,
     calls::REDIAL_CLOSED_PORT,
     directory::Directory,
-    link::{self, ByteStream, Link, Side},
+    link::{self, ByteStream, Link, Side, TICK},
     memory::Memory,
-    paths::Proof,
+    outbox::Outbox,
     peer::Path,
     wire,
 };
@@ -65,7 +67,7 @@ impl Caller {
         let Caller { peer, memory, .. } = &self;
         let PeerConfig { node_id: node, dial, .. } = &peer.config;
         let mut backoff = Backoff::new(SHORTEST_PAUSE, LONGEST_PAUSE);
-        let (mut last_said, mut proof) = (String::new(), Proof::default());
+        let mut last_said = String::new();
         // The task may be restarting after a panic.
         peer.disconnect("it is not made yet");
         loop {
@@ -75,7 +77,7 @@ impl Caller {
                 Ok(connected) => {
                     backoff.reset();
                     last_said.clear();
-                    describe(&self.stay_connected(connected, &mut proof).await)
+                    describe(&self.stay_connected(connected).await)
                 }
                 Err(status) => {
                     if status.code() == Code::NotFound {
@@ -98,7 +100,7 @@ impl Caller {
     }
 
     /// Uses a link, and those on better paths after it. Returns why the last one ended.
-    async fn stay_connected(&self, mut connected: Connected, proof: &mut Proof) -> Status {
+    async fn stay_connected(&self, mut connected: Connected) -> Status {
         let PeerConfig { node_id: node, dial, .. } = &self.peer.config;
         self.peer.note_return(connected.theirs.log.unwrap_or_default().start);
         loop {
@@ -112,15 +114,66 @@ impl Caller {
             }
             *self.peer.advertised.lock() = theirs.address;
             self.peer.take_path(path);
-            // A future of its own, so that the link's traffic does not poll it.
-            let mut better = FuturesUnordered::from_iter([self.better(is_relayed, proof)]);
+            let Link { reader, writer } = link;
+            let link = Link { reader: reader.noting(&self.peer.latest), writer };
+            // Futures of their own, so that the link's traffic does not poll them.
+            let mut better = FuturesUnordered::from_iter([self.better(is_relayed)]);
+            let mut express = FuturesUnordered::from_iter([self.keep_express_link()]);
+            let running = self.run(link, &self.peer.outbox);
+            self.peer.connected.store(true, Ordering::Relaxed);
             connected = tokio::select! {
                 biased;
                 Some(better) = better.next() => better,
-                status = run(&self.peer, link, &self.memory) => return status,
+                Some(never) = express.next() => match never {},
+                status = running => return status,
             };
+            drop(express);
             self.peer.end_link("its path fails");
         }
+    }
+
+    /// Keeps a second link on the present path. It rests while the first is silent: the heartbeats of a leader
+    /// whose appends are stuck must stop too.
+    async fn keep_express_link(&self) -> Infallible {
+        loop {
+            if self.peer.latest.is_fresh()
+                && let Ok(express) =
+                    self.connect(Path::new(self.peer.path().route.clone(), None)).await
+            {
+                let has_broken = tokio::select! {
+                    _ = self.run(express.link, &self.peer.express) => true,
+                    () = self.silence() => false,
+                };
+                self.peer.express.close();
+                if has_broken {
+                    // If the first link ends too, this future is dropped meanwhile.
+                    sleep(TICK).await;
+                    self.peer.note_break(true);
+                }
+            }
+            next_beat(TICK).await;
+        }
+    }
+
+    /// Opens `outbox` at once. The future sends what it is given and reads the answers until the link ends, and
+    /// returns why it did.
+    fn run<'a>(&'a self, link: Link, outbox: &'a Outbox) -> impl Future<Output = Status> + 'a {
+        let Caller { peer, memory, .. } = self;
+        let (to, sender, tell_folders) = (Arc::clone(peer), Arc::clone(memory), memory.teller());
+        let outbox = outbox.open(link.writer, move |frame, messages| {
+            // Callers may have given up while their requests were queued.
+            frame.requests.retain(|request| to.is_awaited(request.id));
+            frame.written = sender.own().write;
+            tell_folders(frame);
+            to.sent.count(frame, messages);
+        });
+        link::run(Side::Caller, link.reader, outbox, move |frame: PeerFrame| {
+            // Answers hold no Raft messages, so even a replaced folder may use them.
+            memory.hear(&peer.config.node_id, frame.folders);
+            for response in frame.responses {
+                peer.answer(response.id, wire::result(response));
+            }
+        })
     }
 
     /// Opens a link. It is established once the peer's hello is verified.
@@ -194,27 +247,6 @@ fn is_port_closed(status: &Status) -> bool {
 /// Makes a link that carries only the hellos. Returns the other node's, if it accepts the link.
 pub(super) async fn greet(route: &Route, hello: Hello) -> Option<Hello> {
     open_link(route).await.ok()?.greet(hello).await.ok()
-}
-
-/// Sends what the outbox is given and reads the answers, until the link ends. Returns why it did.
-async fn run(peer: &Arc<Peer>, link: Link, memory: &Arc<Memory>) -> Status {
-    let (to, sender, tell_folders) = (Arc::clone(peer), Arc::clone(memory), memory.teller());
-    let outbox = peer.outbox.open(link.writer, move |frame, messages| {
-        // Callers may have given up while their requests were queued.
-        frame.requests.retain(|request| to.is_awaited(request.id));
-        frame.written = sender.own().write;
-        tell_folders(frame);
-        to.sent.count(frame, messages);
-    });
-    peer.connected.store(true, Ordering::Relaxed);
-    let receive = |frame: PeerFrame| {
-        // Answers hold no Raft messages, so even a replaced folder may use them.
-        memory.hear(&peer.config.node_id, frame.folders);
-        for response in frame.responses {
-            peer.answer(response.id, wire::result(response));
-        }
-    };
-    link::run(Side::Caller, link.reader.noting(&peer.latest), outbox, receive).await
 }
 
 /// A short description of a failure, preferring its root cause.

@@ -34,6 +34,8 @@ pub const LINK_PREFACE: &[u8; 16] = b"\0raftkv link\r\n\r\n";
 const HELLO_WITHIN: Duration = Duration::from_secs(5);
 /// The largest first frame of a caller, which is not yet verified.
 const MAX_HELLO_BYTES: usize = 16 << 10;
+/// Makes a hello longer than any packet, jumbo frames included.
+const PADDING: &[u8] = &[0; 10 << 10];
 /// Time that the callee has to answer a hello.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 /// The keep-alive interval.
@@ -92,7 +94,9 @@ impl Link {
             self.reader.first(MAX_FRAME_BYTES).await
         };
         let answer = timeout(ANSWER_WITHIN, greeting).await;
-        let answer = answer.map_err(|_| Status::unavailable("it does not answer the hello"))??;
+        let answer = answer.map_err(|_| {
+            Status::unavailable("it does not answer the hello, or large packets are lost")
+        })??;
         if let Some(LinkRefusal { code, message }) = answer.refusal {
             return Err(Status::new(Code::from_i32(code), message));
         }
@@ -114,7 +118,7 @@ impl Link {
     pub(super) async fn send_first(&mut self, hello: Result<Hello, &Status>) -> Result<(), Status> {
         let mut frame = PeerFrame::default();
         match hello {
-            Ok(hello) => frame.hello = Some(hello),
+            Ok(hello) => (frame.hello, frame.padding) = (Some(hello), PADDING.into()),
             Err(status) => {
                 let (code, message) = (status.code().into(), status.message().to_owned());
                 frame.refusal = Some(LinkRefusal { code, message });

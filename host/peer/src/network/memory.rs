@@ -49,7 +49,7 @@ struct Folders {
 /// The peers' log progress and folders, and their evidence about this node's folder.
 pub(super) struct Memory {
     file: PathBuf,
-    log: Arc<LogProgress>,
+    pub(super) log: Arc<LogProgress>,
     /// This node's folder number, and the meta state version from which it is recorded.
     folder: (FolderId, u64),
     folders: RwLock<Folders>,
@@ -181,6 +181,10 @@ impl Memory {
         let heard = (mark.log, mark.start, mark.write);
         let mut known = self.heard.lock();
         let before = match known.get_mut(node) {
+            // A frame may be overtaken by one on the node's other link.
+            Some(known) if (known.0, known.1) == (mark.log, mark.start) => {
+                Some(mem::replace(known, heard.max(*known)))
+            }
             Some(known) => Some(mem::replace(known, heard)),
             None => known.insert(node.to_owned(), heard),
         };

@@ -50,6 +50,17 @@ impl Peer {
             () = self.latest.lost.notified() => None,
         }
     }
+
+    /// Classifies a failed call. A connection that breaks while the link is heard counts against the link.
+    fn call_failed(&self, status: &Status) -> RequestError {
+        let error = failed(&self.config.node_id, status);
+        // A status that the node itself has sent has no source.
+        let has_broken = std::error::Error::source(status).is_some();
+        if has_broken && self.is_connected() && self.latest.is_fresh() {
+            self.note_break(true);
+        }
+        error
+    }
 }
 
 impl Path {
@@ -111,7 +122,7 @@ impl Network {
         let answer = peer.answer_to(within, client.order(request)).await;
         let late = || RequestError::OutcomeUnknown(format!("no answer from node {node} in time"));
         let answer = answer.ok_or_else(late)?;
-        let response = answer.map_err(|status| failed(&node, &status))?.into_inner();
+        let response = answer.map_err(|status| peer.call_failed(&status))?.into_inner();
         match response.error {
             Some(error) => Err(wire::error_from_wire(error)),
             None => Ok(response),
@@ -144,7 +155,7 @@ impl Network {
         let answer = timeout(ANSWER_WITHIN, peer.path().scan_client()?.scan_shard(request)).await;
         let late = |_| RequestError::Unavailable("no answer in time".to_owned());
         let pages = answer.map_err(late)?;
-        pages.map(tonic::Response::into_inner).map_err(|s| failed(&peer.config.node_id, &s))
+        pages.map(tonic::Response::into_inner).map_err(|status| peer.call_failed(&status))
     }
 
     /// Checks who sends an order.

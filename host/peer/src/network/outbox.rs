@@ -4,6 +4,7 @@
 //! - appends of a group keep their order; everything else may overtake them, and
 //!   leaves first;
 //! - a request is sent with its caller's remaining time, or dropped if that has expired;
+//! - a large append is dropped while an equal one waits. A leader repeats its probe at each heartbeat;
 //! - nothing is kept while there is no connection;
 //! - one thread at a time writes. It takes the [`Sender`] out of the state, so no lock is held during a write,
 //!   and it wakes the link's task if anything is left when it puts the sender back.
@@ -53,6 +54,8 @@ struct State {
     connection: u64,
     /// None without a connection, and while a thread writes.
     sender: Option<Sender>,
+    /// Whether the link's task is writing more than [`DIRECT_BYTES`].
+    is_writing_much: bool,
     /// All messages but appends.
     messages: Queue<RaftMessage>,
     appends: Queue<RaftMessage>,
@@ -226,6 +229,17 @@ impl Outbox {
         self.state.lock().requests.waiting.front().is_some_and(|(_, (first, _))| first.id <= id)
     }
 
+    /// Whether there is a connection.
+    pub(super) fn is_open(&self) -> bool {
+        self.state.lock().open
+    }
+
+    /// Whether a new message would wait behind many bytes.
+    pub(super) fn is_backed_up(&self) -> bool {
+        let state = self.state.lock();
+        state.is_writing_much || state.waiting_bytes() > DIRECT_BYTES
+    }
+
     /// Raft messages dropped so far.
     pub(super) fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
@@ -239,7 +253,11 @@ impl Outbox {
             for message in messages {
                 let queue =
                     if message.is_append() { &mut state.appends } else { &mut state.messages };
-                dropped += u64::from(!queue.push(message.size(), message));
+                let bytes = message.size();
+                if bytes < DIRECT_BYTES || !queue.waiting.iter().any(|(_, it)| message.repeats(it))
+                {
+                    dropped += u64::from(!queue.push(bytes, message));
+                }
             }
         } else {
             dropped = messages.len() as u64;
@@ -318,7 +336,7 @@ impl Outbox {
             return;
         }
         let is_done = sender.writer.is_idle() && state.is_empty();
-        state.sender = Some(sender);
+        (state.sender, state.is_writing_much) = (Some(sender), false);
         if !is_done {
             self.wake_task(state);
         }
@@ -328,6 +346,7 @@ impl Outbox {
     fn take_work(&self) -> Option<(Sender, Batch)> {
         let mut state = self.state.lock();
         let sender = state.sender.take()?;
+        state.is_writing_much = state.waiting_bytes() > DIRECT_BYTES;
         let batch = if sender.writer.is_idle() { state.take_batch() } else { Batch::default() };
         Some((sender, batch))
     }

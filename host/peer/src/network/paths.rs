@@ -1,7 +1,8 @@
 //! Chooses between the direct path to a node and one through a [relay](super::relay).
 //!
-//! Every choice is a race of new links on both. A node that is slow or paused delays them alike, so only
-//! a fault of the direct path lets a relay win. The way back is slow, so a flapping link stays unused.
+//! The direct path fails if new links on it lose a race against links through a relay, or if its connections keep
+//! breaking. A node that is slow or paused delays both sides of a race alike. The path's track record says for how
+//! long it is then avoided, so a flapping link stays unused.
 
 use std::{
     future::pending,
@@ -33,29 +34,16 @@ const WON_RACES: u32 = 10;
 const LOST_RACES: u32 = 3;
 /// The time between two trials of one link.
 const TRIAL_EVERY: Duration = Duration::from_secs(10);
-/// The direct path has to win all races for this long to be used again. The time doubles if it
-/// then fails within the longest.
-const SHORTEST_PROOF: Duration = Duration::from_secs(5);
-const LONGEST_PROOF: Duration = Duration::from_secs(320);
-
-/// How long the direct path has to prove itself.
-#[derive(Default)]
-pub(super) struct Proof {
-    /// When it last did, and for how long.
-    last: Option<(Instant, Duration)>,
-}
-
-impl Proof {
-    fn needed(&self, now: Instant) -> Duration {
-        let recent = self.last.filter(|(at, _)| now < *at + LONGEST_PROOF);
-        recent.map_or(SHORTEST_PROOF, |(_, took)| (2 * took).min(LONGEST_PROOF))
-    }
-}
 
 impl Caller {
     /// A link on the best path, or the failure of the direct one.
     pub(super) async fn find(&self) -> Result<Connected, Status> {
-        self.race(HEAD_START).await
+        let found = self.race(HEAD_START).await;
+        self.peer
+            .path_record
+            .lock()
+            .note(found.as_ref().is_ok_and(Connected::is_relayed), Instant::now());
+        found
     }
 
     async fn race(&self, head_start: Duration) -> Result<Connected, Status> {
@@ -104,30 +92,60 @@ impl Caller {
     }
 
     /// Resolves with a link that should replace the present one.
-    pub(super) async fn better(&self, is_relayed: bool, proof: &mut Proof) -> Connected {
+    pub(super) async fn better(&self, is_relayed: bool) -> Connected {
         if is_relayed {
-            return self.when_mended(proof).await;
+            return self.when_mended().await;
         }
-        tokio::select! {
+        let relayed = tokio::select! {
             relayed = self.when_silent() => relayed,
             relayed = self.when_lossy() => relayed,
+            relayed = self.when_avoided() => relayed,
+        };
+        self.peer.path_record.lock().note(true, Instant::now());
+        relayed
+    }
+
+    /// Resolves when the link has been silent for [`SILENT_TICKS`].
+    pub(super) async fn silence(&self) {
+        let mut silent_ticks = 0;
+        while silent_ticks < SILENT_TICKS {
+            let before = self.reads();
+            next_beat(TICK).await;
+            silent_ticks = if self.reads() == before { silent_ticks + 1 } else { 0 };
         }
     }
 
+    fn reads(&self) -> u64 {
+        self.peer.latest.reads.load(Relaxed)
+    }
+
     async fn when_silent(&self) -> Connected {
-        let reads = || self.peer.latest.reads.load(Relaxed);
-        let mut silent_ticks = 0;
         loop {
-            let before = reads();
-            next_beat(TICK).await;
-            silent_ticks = if reads() == before { silent_ticks + 1 } else { 0 };
-            if silent_ticks >= SILENT_TICKS
-                && let Some(relayed) = self.winning_relay().await
-                && reads() == before
+            self.silence().await;
+            let before = self.reads();
+            while self.reads() == before {
+                if let Some(relayed) = self.winning_relay().await
+                    && self.reads() == before
+                {
+                    self.peer.latest.lost.notify_waiters();
+                    return relayed;
+                }
+                next_beat(TICK).await;
+            }
+        }
+    }
+
+    /// Leaves a path that wins its races, and yet breaks the connections that carry real work.
+    async fn when_avoided(&self) -> Connected {
+        loop {
+            if self.peer.avoids_direct_path()
+                && let Some(relayed) = self.through_relay().await
             {
-                self.peer.latest.lost.notify_waiters();
+                // Answers that do not come in time may never come on this path.
+                self.peer.drain().await;
                 return relayed;
             }
+            next_beat(TICK).await;
         }
     }
 
@@ -160,41 +178,15 @@ impl Caller {
         }
     }
 
-    async fn when_mended(&self, proof: &mut Proof) -> Connected {
-        let mut since = Instant::now();
-        let mut needed = proof.needed(since);
+    async fn when_mended(&self) -> Connected {
         loop {
             next_beat(TICK).await;
-            if let Ok(direct) = self.race(Duration::ZERO).await
-                && !direct.is_relayed()
-            {
-                if since.elapsed() < needed {
-                    continue;
-                }
-                if self.peer.drain().await {
-                    proof.last = Some((Instant::now(), needed));
-                    return direct;
-                }
-                needed = (2 * needed).min(LONGEST_PROOF);
+            let direct = self.race(Duration::ZERO).await.ok().filter(|it| !it.is_relayed());
+            match direct {
+                Some(_) if self.peer.avoids_direct_path() => {}
+                Some(direct) if self.peer.drain().await => return direct,
+                _ => _ = self.peer.path_record.lock().note(true, Instant::now()),
             }
-            since = Instant::now();
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_link_that_keeps_failing_needs_ever_longer_to_be_used_again() {
-        let (mut proof, now) = (Proof::default(), Instant::now());
-        let seconds = [(); 8].map(|()| {
-            let needed = proof.needed(now);
-            proof.last = Some((now, needed));
-            needed.as_secs()
-        });
-        assert_eq!(seconds, [5, 10, 20, 40, 80, 160, 320, 320]);
-        assert_eq!(proof.needed(now + LONGEST_PROOF), SHORTEST_PROOF);
     }
 }

@@ -10,7 +10,8 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use raft_lite::{GroupId, RequestError};
+use raft_kv_common::track_record::{Rule, TrackRecord};
+use raft_lite::{GroupId, RaftMessage, RequestError};
 use tokio::{
     sync::{Notify, oneshot},
     task::AbortHandle,
@@ -29,13 +30,15 @@ pub const BAD_DISK: &str = "its disk hangs or is full";
 const DRAIN_WITHIN: Duration = Duration::from_secs(1);
 const DRAIN_PAUSE: Duration = Duration::from_millis(2);
 const BROKEN_AFTER: Duration = Duration::from_secs(2);
-/// A node flaps while it has come back twice within this time.
-const FLAPS_WITHIN: Duration = Duration::from_secs(120);
+/// If a new link is made within this time, the node was answering, and the fault lay with the old link's path.
+const REPLACED_WITHIN: Duration = Duration::from_secs(1);
 
 /// The connections to one other node.
 pub(super) struct Peer {
     pub(super) config: PeerConfig,
     pub(super) outbox: Outbox,
+    /// That of the express link.
+    pub(super) express: Outbox,
     pub(super) sent: TrafficCounter,
     pub(super) connected: AtomicBool,
     /// Tells when a link ends.
@@ -55,8 +58,12 @@ pub(super) struct Peer {
     is_draining: AtomicBool,
     disconnected_at: Mutex<Instant>,
     path: Mutex<Arc<Path>>,
-    /// Which start of the node was reached last, and the last two times that it was reached again.
-    returns: Mutex<(u64, [Option<Instant>; 2])>,
+    /// Which start of the node was reached last.
+    start: AtomicU64,
+    /// The connections to that start which broke, on any path.
+    pub(super) link_record: Mutex<TrackRecord>,
+    /// The failures of the direct path.
+    pub(super) path_record: Mutex<TrackRecord>,
 }
 
 /// The way that a link takes, and the gRPC connections that follow it. They connect when they are used.
@@ -82,6 +89,7 @@ impl Peer {
             path: Mutex::new(Arc::new(Path::new(config.dial.clone(), None))),
             config,
             outbox: Outbox::new(),
+            express: Outbox::new(),
             sent: TrafficCounter::default(),
             connected: AtomicBool::new(false),
             unlinked: Notify::new(),
@@ -94,7 +102,9 @@ impl Peer {
             waiting: Mutex::default(),
             is_draining: AtomicBool::new(false),
             disconnected_at: Mutex::new(Instant::now()),
-            returns: Mutex::default(),
+            start: AtomicU64::new(0),
+            link_record: Mutex::new(TrackRecord::new(Rule::LINK)),
+            path_record: Mutex::new(TrackRecord::new(Rule::PATH)),
         }
     }
 
@@ -145,17 +155,50 @@ impl Peer {
 
     /// Notes that this start of the node was reached after a time without a link.
     pub(super) fn note_return(&self, start: u64) {
-        let (known, times) = &mut *self.returns.lock();
-        if std::mem::replace(known, start) == start {
-            *times = [times[1], Some(Instant::now())];
+        if self.start.swap(start, Ordering::Relaxed) == start {
+            self.note_break(self.disconnected_at.lock().elapsed() < REPLACED_WITHIN);
         } else {
-            *times = [None; 2];
+            *self.link_record.lock() = TrackRecord::new(Rule::LINK);
             self.latest.forget();
         }
     }
 
+    /// Notes that a connection broke although the node kept running. If that keeps happening while the node
+    /// `was_answering`, the direct path has failed, whatever its probes say.
+    pub(super) fn note_break(&self, was_answering: bool) {
+        let now = Instant::now();
+        let keeps_breaking = self.link_record.lock().note(true, now);
+        let was_direct = self.path.lock().relay.is_none();
+        self.path_record.lock().note(keeps_breaking && was_answering && was_direct, now);
+    }
+
+    /// Whether its connections keep breaking.
+    pub(super) fn is_unsteady(&self) -> bool {
+        self.link_record.lock().is_failing(Instant::now())
+    }
+
+    /// Whether it has been unsteady lately.
     pub(super) fn is_flapping(&self) -> bool {
-        self.returns.lock().1[0].is_some_and(|at| at.elapsed() < FLAPS_WITHIN)
+        self.link_record.lock().is_on_probation(Instant::now())
+    }
+
+    /// Whether a relay is better than the direct path for now.
+    pub(super) fn avoids_direct_path(&self) -> bool {
+        self.path_record.lock().is_failing(Instant::now())
+    }
+
+    /// Queues Raft messages. Heartbeats, votes and the questions of reads take the express link. Acknowledgements
+    /// share the frames of appends, unless they would wait behind them.
+    pub(super) fn send(&self, mut messages: Vec<RaftMessage>) {
+        let is_backed_up = self.outbox.is_backed_up();
+        let is_urgent =
+            |it: &RaftMessage| !it.is_append() && (is_backed_up || !it.is_acknowledgement());
+        if messages.iter().any(is_urgent) && self.express.is_open() {
+            self.express.push_messages(messages.extract_if(.., |it| is_urgent(it)).collect());
+        }
+        if !messages.is_empty() {
+            self.outbox.push_messages(messages);
+        }
     }
 
     /// Why no proposal is forwarded to it for now, although it may be connected.
@@ -211,6 +254,7 @@ impl Peer {
     pub(super) fn end_link(&self, reason: &str) {
         self.unlinked.notify_waiters();
         let node = &self.config.node_id;
+        self.express.close();
         for request in self.outbox.close() {
             // It was never sent, so it had no effect.
             let reason = format!("there is no connection to its leader {node}: {reason}");

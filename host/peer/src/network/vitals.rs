@@ -54,6 +54,24 @@ pub struct Vitals {
     /// It enforces the users and grants of this version of the cluster's state.
     #[prost(uint64, tag = "10")]
     pub confirmed_version: u64,
+    /// The nodes whose connections from this one keep breaking.
+    #[prost(string, repeated, tag = "11")]
+    pub unsteady_links: Vec<String>,
+    /// Most shards have no majority that it reaches steadily.
+    #[prost(bool, tag = "12")]
+    pub is_cut_off: bool,
+    /// The time of the slowest recent write on the disk of its log; 0 until that is known.
+    #[prost(uint64, tag = "13")]
+    pub slowest_write_micros: u64,
+    /// The replicas whose reads it forwards because they lag, and their longest recent lag.
+    #[prost(uint64, tag = "14")]
+    pub lagging_replicas: u64,
+    /// See `lagging_replicas`.
+    #[prost(uint64, tag = "15")]
+    pub lag_ms: u64,
+    /// The endpoints whose calls from this node keep failing.
+    #[prost(string, repeated, tag = "16")]
+    pub failing_endpoints: Vec<String>,
 }
 
 /// The latest vitals of one node.
@@ -87,6 +105,11 @@ impl Latest {
         }
     }
 
+    /// Whether the link carried vitals within the last two ticks.
+    pub(super) fn is_fresh(&self) -> bool {
+        self.vitals.lock().as_ref().is_some_and(|(at, _)| at.elapsed() < 2 * TICK)
+    }
+
     pub(super) fn confirmed(&self) -> u64 {
         self.confirmed_version.load(Relaxed)
     }
@@ -106,18 +129,21 @@ impl Network {
     /// of the groups in `leaving` pass: a removed replica needs them to free its space.
     pub fn set_vitals(&self, vitals: Vitals, leaving: BTreeSet<GroupId>) {
         *self.leaving.lock() = leaving;
-        self.own.set(Vitals { broken_links: self.broken_links(), ..vitals });
+        self.own.set(self.with_links(vitals));
     }
 
-    fn broken_links(&self) -> BTreeMap<String, String> {
+    fn with_links(&self, vitals: Vitals) -> Vitals {
         let peers = self.peers.read();
         let broken = peers.values().filter(|peer| peer.has_broken_link()).take(MAX_BROKEN_LINKS);
-        broken.map(|peer| (peer.config.node_id.clone(), peer.relay().unwrap_or_default())).collect()
+        let broken = broken.map(|it| (it.config.node_id.clone(), it.relay().unwrap_or_default()));
+        let unsteady = peers.values().filter(|peer| peer.is_unsteady()).take(MAX_BROKEN_LINKS);
+        let unsteady_links = unsteady.map(|peer| peer.config.node_id.clone()).collect();
+        Vitals { broken_links: broken.collect(), unsteady_links, ..vitals }
     }
 
     /// This node's vitals.
     pub fn own_vitals(&self) -> Vitals {
-        Vitals { broken_links: self.broken_links(), ..self.own.get().unwrap_or_default() }
+        self.with_links(self.own.get().unwrap_or_default())
     }
 
     /// The vitals of the connected nodes, by their ids.
@@ -134,8 +160,8 @@ impl Network {
     }
 
     /// Whether a node, which may be this one, hands its leaderships to others.
-    pub fn is_slow(&self, node: NodeId) -> bool {
-        self.vitals_of(node).is_some_and(|its| its.is_slow)
+    pub fn gives_way(&self, node: NodeId) -> bool {
+        self.vitals_of(node).is_some_and(|its| its.is_slow || its.is_cut_off)
     }
 
     /// Whether a node whose disk is nearly full may yet count as down, so that its shards go on without it.
@@ -160,6 +186,11 @@ impl Network {
     /// The number of this node's newest log write.
     pub fn log_writes(&self) -> u64 {
         self.memory.own().write
+    }
+
+    /// The time of the slowest log write that has ended since the last call.
+    pub fn take_slowest_log_write(&self) -> Duration {
+        self.memory.log.take_slowest_write()
     }
 
     /// Drops the Raft messages to or from this node while it is down.

@@ -12,15 +12,17 @@ use crate::part::part;
 
 /// A sync that takes this long is named even if all disks are as slow, as in the alert rules.
 const SLOW_SYNC_MS: u64 = 100;
+/// A shorter lag comes with load, and is not named.
+const LONG_LAG_MS: u64 = 5000;
 /// The nodes that one message names.
 const MAX_NAMED: usize = 3;
 
-/// A fault of a link, a disk or a clock, an overload, or a difference between nodes.
+/// A fault of a link, a disk, a replica, an endpoint or a clock, an overload, or a difference between nodes.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 #[non_exhaustive]
 pub struct Fault {
-    /// `unreachable`, `relayed`, `hung_disk`, `slow_disk`, `full_disk`, `wrong_clock`, `differs`, `refused_file`,
-    /// `stale_access` or `overloaded`.
+    /// `unreachable`, `relayed`, `unsteady`, `cut_off`, `lagging`, `hung_disk`, `slow_disk`, `full_disk`,
+    /// `failing_endpoint`, `wrong_clock`, `differs`, `refused_file`, `stale_access` or `overloaded`.
     pub kind: &'static str,
     /// The node that has it, or that others cannot reach.
     pub node_id: String,
@@ -96,7 +98,11 @@ fn of_node(node: &str, vitals: &Vitals) -> Vec<Fault> {
             true => "Others lead its shards until its disk has kept up for a while. Check it.",
             false => "Writes wait for that. Check its disk.",
         };
-        add("slow_disk", &format!("takes {sync_ms} ms to sync"), advice);
+        let what = match vitals.slowest_write_micros / 1000 {
+            slowest if slowest > 2 * sync_ms => format!("takes up to {slowest} ms to sync"),
+            _ => format!("takes {sync_ms} ms to sync"),
+        };
+        add("slow_disk", &what, advice);
     }
     if vitals.is_full {
         let advice = match vitals.is_down {
@@ -106,6 +112,20 @@ fn of_node(node: &str, vitals: &Vitals) -> Vec<Fault> {
             }
         };
         add("full_disk", "has a nearly full disk", advice);
+    }
+    if vitals.is_cut_off {
+        let advice = "It is not ready. Start the nodes that are down, or check its network.";
+        add("cut_off", "reaches no steady majority of most shards", advice);
+    }
+    if vitals.lag_ms >= LONG_LAG_MS {
+        let (seconds, count) = (vitals.lag_ms / 1000, vitals.lagging_replicas);
+        let shards = if count == 1 { "shard" } else { "shards" };
+        let advice = "The leaders answer its reads. Stop no other node until it has caught up.";
+        add("lagging", &format!("lags by up to {seconds} s in {count} {shards}"), advice);
+    }
+    for endpoint in &vitals.failing_endpoints {
+        let advice = "The calls are retried. `outbox list` shows their errors.";
+        add("failing_endpoint", &format!("keeps failing to call the endpoint {endpoint}"), advice);
     }
     if vitals.has_wrong_clock {
         add("wrong_clock", "has a wrong clock", "The others' time counts. Check its time service.");
@@ -117,20 +137,37 @@ fn of_node(node: &str, vitals: &Vitals) -> Vec<Fault> {
     faults
 }
 
-/// At most two for each node: who reaches it through a relay, and who does not at all.
+/// A fault of the links to one node. The fields are its kind, the verb of its message, and its advice.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct LinkFault(&'static str, &'static str, &'static str);
+
+const UNREACHABLE: LinkFault =
+    LinkFault("unreachable", "cannot reach", "Start it, or check the network.");
+const RELAYED: LinkFault = LinkFault(
+    "relayed",
+    "cannot reach",
+    "Another node relays the traffic. Check the network between them.",
+);
+const UNSTEADY: LinkFault = LinkFault(
+    "unsteady",
+    "repeatedly lost the connection to",
+    "Check that node for pauses, and the network for flapping links and limits on sizes.",
+);
+
+/// At most one of each kind for each node, with the nodes whose links to it have that fault.
 fn of_links(nodes: &BTreeMap<String, Vitals>) -> impl Iterator<Item = Fault> {
-    let mut callers: BTreeMap<(&str, bool), Vec<&str>> = BTreeMap::new();
+    let mut callers: BTreeMap<(&str, LinkFault), Vec<&str>> = BTreeMap::new();
     for (node, vitals) in nodes {
         for (target, relay) in &vitals.broken_links {
-            callers.entry((target, !relay.is_empty())).or_default().push(node);
+            let fault = if relay.is_empty() { UNREACHABLE } else { RELAYED };
+            callers.entry((target, fault)).or_default().push(node);
+        }
+        for target in &vitals.unsteady_links {
+            callers.entry((target, UNSTEADY)).or_default().push(node);
         }
     }
-    callers.into_iter().map(|((target, is_relayed), callers)| {
-        let (kind, advice) = match is_relayed {
-            true => ("relayed", "Another node relays the traffic. Check the network between them."),
-            false => ("unreachable", "Start it, or check the network."),
-        };
-        let message = format!("{} cannot reach {target}", listed(&callers));
+    callers.into_iter().map(|((target, LinkFault(kind, verb, advice)), callers)| {
+        let message = format!("{} {verb} {target}", listed(&callers));
         Fault::new(kind, target.to_owned(), message, advice)
     })
 }

@@ -21,10 +21,11 @@ const NO_LEADER: &str = "no_leader";
 const APPLYING: &str = "applying";
 const FROZEN: &str = "frozen";
 const UNREACHABLE: &str = "unreachable";
+const LAGGING: &str = "lagging";
 
 /// All states of an unavailable shard.
-pub(super) const STATES: [&str; 6] =
-    [APPLYING, FROZEN, NO_LEADER, NOT_STARTED, QUARANTINED, UNREACHABLE];
+pub(super) const STATES: [&str; 7] =
+    [APPLYING, FROZEN, LAGGING, NO_LEADER, NOT_STARTED, QUARANTINED, UNREACHABLE];
 
 /// A shard that cannot serve.
 #[derive(Clone, Debug, Serialize, ToSchema)]
@@ -34,8 +35,8 @@ pub struct UnavailableShard {
     /// The name of its keyspace, unless that is `default`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub keyspace: String,
-    /// `no_leader` or `frozen`; from `/readyz` also `applying`, `not_started`, `quarantined` or
-    /// `unreachable`.
+    /// `no_leader` or `frozen`; from `/readyz` also `applying`, `lagging`, `not_started`,
+    /// `quarantined` or `unreachable`.
     pub state: &'static str,
     /// The reason, for people.
     pub reason: String,
@@ -121,7 +122,7 @@ part! {
 }
 
 impl Readiness {
-    /// Whether this node should get requests. The state of single shards plays no part.
+    /// Whether this node should get requests. The state of single shards plays no part, but that of most does.
     ///
     /// # Errors
     /// The reason why it should not.
@@ -152,13 +153,17 @@ impl Readiness {
             return Err("the node is not on the cluster's list of members".to_owned());
         }
         self.first_contact()?;
+        if self.network.own_vitals().is_cut_off {
+            let missing = self.routing.missing_votes(META_GROUP);
+            return Err(format!("the node reaches no steady majority of most shards{missing}"));
+        }
         self.meta
             .enforcement
             .doubt()
             .map_or(Ok(()), |doubt| Err(format!("the node {}", doubt.reason())))
     }
 
-    /// Fails until another node was reached once. A later loss of contact may be the others' fault.
+    /// Fails until another node was reached once, so that a node is not ready before its reach is judged.
     fn first_contact(&self) -> Result<(), String> {
         if !self.has_had_contact.load(Relaxed) {
             // A sole voter needs no peer, and a joining node may find only ready ones.
@@ -217,6 +222,9 @@ impl Readiness {
         }
         if status.role == Role::Leader && !self.raft.leads_settled(group) {
             return Some((APPLYING, "is applying its log".to_owned()));
+        }
+        if let Some(lag) = self.routing.lag_of(group) {
+            return Some((LAGGING, format!("is {lag:.1?} behind its leader on this node")));
         }
         why_frozen(shard.record())
             .or_else(|| why_closed(&self.routing, group))

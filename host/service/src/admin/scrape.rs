@@ -47,12 +47,14 @@ impl Scraper {
             let has_lease = self.raft.has_lease(route.group);
             let time_behind_seconds = self.raft.time_behind(route.group).as_secs();
             let shard = Arc::clone(&route.name);
-            Some(ReplicaFigures { shard, status, has_lease, time_behind_seconds })
+            let lag_seconds = self.raft.lag(route.group).as_secs();
+            Some(ReplicaFigures { shard, status, has_lease, time_behind_seconds, lag_seconds })
         });
         let peers = self.network.peers().into_iter().map(|peer| PeerFigures {
             node_id: peer.node_id,
             is_connected: peer.connected,
             is_relayed: peer.is_relayed,
+            is_unsteady: peer.is_unsteady,
             dropped_messages: peer.dropped_messages,
             sent_frames: peer.sent.frames,
             sent_bytes: peer.sent.bytes,

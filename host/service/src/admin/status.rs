@@ -103,6 +103,8 @@ views! {
         pub time_ahead_ms: u64,
         /// How far its time is behind the cluster's, in milliseconds; 0 if negligible.
         pub time_behind_ms: u64,
+        /// How far this replica is behind its leader, in milliseconds; 0 below an election timeout.
+        pub lag_ms: u64,
         /// Changes when its slots may have lost writes, as in a restore; in hex.
         pub generation: String,
         /// Why it does not serve, if so.
@@ -210,6 +212,7 @@ impl StatusFront {
             state_hash: format!("{:016x}", applied.state_hash),
             time_ahead_ms: self.time_ahead_ms(shard),
             time_behind_ms: if behind_ms > USUAL_LEAD_MS { behind_ms } else { 0 },
+            lag_ms: self.routing.lag_of(record.group).unwrap_or_default().as_millis() as u64,
             generation: format!("{:016x}", record.lineage.generation.0),
             reason,
         }

@@ -1,69 +1,60 @@
-//! Judges this node's disks and load, publishes its vitals, and acts on them.
+//! Keeps the track records of this node's parts, publishes them as its vitals, and acts on them.
 //!
-//! | the disk | the node |
+//! | this is failing | the node |
 //! |---|---|
-//! | of the log hangs | counts as down, unless most others' hang too |
-//! | of the database hangs, or any is nearly full | counts as down if its groups can do without it |
-//! | of the log is much slower than the others' | hands its leaderships over |
+//! | the disk of the log hangs | counts as down, unless most others' hang too |
+//! | the disk of the database hangs, or any is nearly full | counts as down if its groups can do without it |
+//! | the disk of the log is slow | hands its leaderships over, and forwards all reads |
+//! | a replica lags | forwards that shard's reads |
+//! | its reach: most shards have no steady majority | is not ready, and hands its leaderships over |
 
+mod disks;
+mod lags;
+mod peak;
 mod probe;
-mod slowness;
+mod reach;
+mod syncs;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use raft_kv_common::{beat::next_beat, bounds::OVERLOAD_REFUSALS};
+use raft_kv_common::{
+    beat::next_beat,
+    bounds::OVERLOAD_REFUSALS,
+    track_record::{Rule, TrackRecord},
+};
 use raft_kv_peer::{Network, Vitals};
-use raft_kv_storage::node_number;
+use raft_kv_storage::{ShardDescriptor, node_number};
 use raft_kv_topology::meta::META_GROUP;
 use raft_lite::{GroupId, Membership, NodeId};
 use tokio::time::sleep;
 
-use probe::Probe;
-use slowness::Slowness;
+use disks::{Disks, Finding};
+use lags::Lags;
 
 use super::Leaderships;
 use crate::part::part;
 
-/// Times are counted in beats, so that a node that was paused does not blame its disk.
 const BEAT: Duration = Duration::from_millis(500);
-/// Beats between two syncs on the disk of the log, and of the database.
-const LOG_PROBE_BEATS: u32 = 2;
-const STATE_PROBE_BEATS: u32 = 10;
-/// A disk hangs after this many election timeouts, of at least a beat each. Compactions can hold up
-/// the database's disk for seconds.
-const LOG_PATIENCE: u32 = 6;
-const STATE_PATIENCE: u32 = 20;
-/// Beats in a row that must find the Raft threads stalled.
-const STALLED_BEATS: u32 = 4;
-/// Beats for which a node stays down after its disk has answered, unless it is needed.
-const RECOVERY_BEATS: u32 = 10;
-/// Beats for which a node counts as overloaded after a refusal.
-const OVERLOAD_BEATS: u32 = 20;
 /// The time between two attempts to hand leaderships over. A transfer that fails holds up writes.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(5);
 
-/// The node's past, as far as it bears on the vitals.
-struct Checks {
-    log: Probe,
-    state: Probe,
-    slowness: Slowness,
-    log_writes: u64,
-    beats_without_write: u32,
-    stalled_beats: u32,
-    /// Beats until a disk that has hung is trusted again.
-    down_beats: u32,
+/// The node's past, as far as it bears on the vitals. Links and endpoints have their records with them.
+struct Records {
+    disks: Disks,
+    lags: Lags,
+    reach: TrackRecord,
+    load: TrackRecord,
     refusals: u64,
-    overload_beats: u32,
 }
 
 part! {
-    /// Judges this node's disks and load.
+    /// Judges this node's disks, replicas, reach and load.
     pub struct Health {
-        uses raft, network, machine, metrics, info, meta;
+        uses raft, network, machine, metrics, info, meta, routing, endpoints;
         takes leaderships: Arc<Leaderships>;
     }
 }
@@ -71,27 +62,23 @@ part! {
 impl Health {
     /// Keeps this node's vitals current, until the future is dropped.
     pub async fn keep_health(self: Arc<Self>) {
-        tokio::join!(self.publish_vitals(), self.lead_nothing_while_slow());
+        tokio::join!(self.publish_vitals(), self.give_way());
     }
 
     async fn publish_vitals(&self) {
-        let mut checks = Checks {
-            log: Probe::new(self.info.data_folder.join("raft"), LOG_PROBE_BEATS),
-            state: Probe::new(self.info.data_folder.join("state"), STATE_PROBE_BEATS),
-            slowness: Slowness::default(),
-            log_writes: 0,
-            beats_without_write: 0,
-            stalled_beats: 0,
-            down_beats: 0,
+        let mut records = Records {
+            disks: Disks::new(&self.info.data_folder),
+            lags: Lags::default(),
+            reach: TrackRecord::new(Rule::REACH),
+            load: TrackRecord::new(Rule::LOAD),
             refusals: OVERLOAD_REFUSALS.get(),
-            overload_beats: 0,
         };
         loop {
             let before = self.network.own_vitals();
-            let vitals = self.examine(&mut checks, before.is_down);
+            let vitals = self.examine(&mut records, &before);
             log_change(&before, &vitals);
             if vitals.is_down && !before.is_down && !vitals.is_hung {
-                self.leaderships.hand_over_all(|node| !self.network.is_slow(node)).await;
+                self.leaderships.hand_over_all(|node| !self.network.gives_way(node)).await;
             }
             let is_down = vitals.is_down;
             self.network.set_vitals(vitals, if is_down { self.leaving() } else { BTreeSet::new() });
@@ -103,56 +90,73 @@ impl Health {
         }
     }
 
-    fn examine(&self, checks: &mut Checks, was_down: bool) -> Vitals {
-        let disks = self.metrics.disks();
-        let refusals = std::mem::replace(&mut checks.refusals, OVERLOAD_REFUSALS.get());
-        checks.overload_beats = match refusals == checks.refusals {
-            true => checks.overload_beats.saturating_sub(1),
-            false => OVERLOAD_BEATS,
-        };
+    fn examine(&self, records: &mut Records, before: &Vitals) -> Vitals {
+        let (disks, now) = (self.metrics.disks(), Instant::now());
+        let refusals = std::mem::replace(&mut records.refusals, OVERLOAD_REFUSALS.get());
         let vitals = Vitals {
-            is_overloaded: checks.overload_beats > 0,
+            is_overloaded: records.load.note(refusals != records.refusals, now),
             confirmed_version: self.meta.enforcement.confirmed(),
             is_full: disks.is_nearly_full,
             // The room is as large as the reserve.
             is_roomy: !disks.is_nearly_full && disks.room_bytes >= disks.free_bytes / 2,
             has_wrong_clock: self.raft.clock_status().is_off,
+            failing_endpoints: self.endpoints.failing(),
             ..Vitals::default()
         };
         if self.meta.copy().nodes.len() < 2 {
             return vitals;
         }
         let others = self.network.vitals();
-        checks.state.beat();
-        if let Some(sync) = checks.log.beat() {
-            let up = others.values().filter(|other| !other.is_down);
-            checks.slowness.note(sync, up.map(|other| Duration::from_micros(other.sync_micros)));
-        }
-        let count = |beats: u32, goes_on: bool| if goes_on { beats.saturating_add(1) } else { 0 };
-        let writes = std::mem::replace(&mut checks.log_writes, self.network.log_writes());
-        checks.beats_without_write = count(checks.beats_without_write, writes == checks.log_writes);
-        checks.stalled_beats = count(checks.stalled_beats, self.network.stands_still());
-        let timeout = Duration::from_millis(self.network.election_timeout_ms()).max(BEAT);
-        let log_beats = checks.log.waited_beats().min(checks.beats_without_write);
-        let log_hangs =
-            BEAT * log_beats >= timeout * LOG_PATIENCE || checks.stalled_beats >= STALLED_BEATS;
-        let state_hangs = BEAT * checks.state.waited_beats() >= timeout * STATE_PATIENCE;
+        let vitals = self.with_disks(vitals, &mut records.disks, &others, before.is_down);
+        let (lagging, lag) = records.lags.note(self.raft.lags(self.routing.lag_patience()), now);
+        let lagging_replicas = lagging.len() as u64;
+        self.routing.avoid_replicas(match vitals.is_slow {
+            true => BTreeSet::from_iter(self.raft.groups()),
+            false => lagging,
+        });
+        let lacks_reach = !vitals.is_down && self.lacks_majorities(before, &others);
+        let is_cut_off = records.reach.note(lacks_reach, now);
+        Vitals { is_cut_off, lagging_replicas, lag_ms: lag.as_millis() as u64, ..vitals }
+    }
+
+    fn with_disks(
+        &self,
+        vitals: Vitals,
+        disks: &mut Disks,
+        others: &BTreeMap<String, Vitals>,
+        was_down: bool,
+    ) -> Vitals {
+        let up = Vec::from_iter(others.values().filter(|other| !other.is_down));
+        let Finding { log_hangs, state_hangs, has_hung, is_slow } =
+            disks.beat(&self.network, &up, Instant::now());
         // Disks that fill up together keep taking deletes together, and none falls behind.
         let stands_in = |other: &Vitals| {
             !other.is_down && (was_down || !other.is_hung && (state_hangs || other.is_roomy))
         };
-        let still_down = checks.down_beats.saturating_sub(1);
-        checks.down_beats = if log_hangs || state_hangs { RECOVERY_BEATS } else { still_down };
-        let is_recovering = was_down && checks.down_beats > 0;
+        let is_recovering = was_down && has_hung;
         let is_bad = state_hangs || vitals.is_full || is_recovering;
         let are_most_hung = 2 * others.values().filter(|it| it.is_hung).count() > others.len();
         Vitals {
             is_down: log_hangs && !are_most_hung
-                || is_bad && self.is_dispensable(&others, stands_in),
+                || is_bad && self.is_dispensable(others, stands_in),
             is_hung: log_hangs || state_hangs || is_recovering,
-            is_slow: checks.slowness.is_slow(),
-            sync_micros: checks.slowness.median().as_micros() as u64,
+            is_slow,
+            sync_micros: disks.syncs.median().as_micros() as u64,
+            slowest_write_micros: disks.syncs.slowest().as_micros() as u64,
             ..vitals
+        }
+    }
+
+    /// Whether most shards have no majority among this node and those that it reaches and hears steadily.
+    fn lacks_majorities(&self, own: &Vitals, others: &BTreeMap<String, Vitals>) -> bool {
+        let steady = reach::steady((&self.info.node_id, own), others).into_iter();
+        let up = steady.filter(|node| !others[*node].is_down).map(|node| node_number(node));
+        let heard = up.filter(|node| !self.raft.is_silent(*node));
+        let able = BTreeSet::from_iter(heard.chain([self.info.number]));
+        let copy = self.meta.copy().clone();
+        able.len() < copy.nodes.len() && {
+            let lacking = copy.user_shards().filter(|shard| !has_majority(shard, &able)).count();
+            2 * lacking > copy.user_shards().count()
         }
     }
 
@@ -166,10 +170,7 @@ impl Health {
         let able: BTreeSet<NodeId> = able.map(|(node, _)| node_number(node)).collect();
         let copy = self.meta.copy().clone();
         let own = || copy.shards.values().filter(|it| votes(&it.membership, self.info.number));
-        own().any(|shard| shard.group != META_GROUP)
-            && own().flat_map(|shard| shard.membership.halves()).all(|half| {
-                2 * half.values().filter(|node| able.contains(node)).count() > half.len()
-            })
+        own().any(|shard| shard.group != META_GROUP) && own().all(|it| has_majority(it, &able))
     }
 
     /// The shards whose replicas here were removed.
@@ -182,10 +183,10 @@ impl Health {
         removed.map(|record| record.group).collect()
     }
 
-    async fn lead_nothing_while_slow(&self) {
+    async fn give_way(&self) {
         loop {
             next_beat(BEAT).await;
-            if self.network.is_slow(self.info.number) && !self.network.is_down() {
+            if self.network.gives_way(self.info.number) && !self.network.is_down() {
                 self.leaderships.hand_over_all(|node| is_fit_to_lead(&self.network, node)).await;
                 sleep(HAND_OVER_EVERY).await;
             }
@@ -194,7 +195,12 @@ impl Health {
 }
 
 pub(super) fn is_fit_to_lead(network: &Network, node: NodeId) -> bool {
-    !network.is_slow(node) && !network.is_flapping(node)
+    !network.gives_way(node) && !network.is_flapping(node)
+}
+
+fn has_majority(shard: &ShardDescriptor, able: &BTreeSet<NodeId>) -> bool {
+    let mut halves = shard.membership.halves();
+    halves.all(|half| 2 * half.values().filter(|node| able.contains(node)).count() > half.len())
 }
 
 fn votes(members: &Membership, node: NodeId) -> bool {
@@ -213,11 +219,16 @@ fn log_change(before: &Vitals, now: &Vitals) {
         (true, false) => tracing::info!("this node is no longer overloaded"),
         _ => {}
     }
+    match (before.is_cut_off, now.is_cut_off) {
+        (false, true) => tracing::warn!("this node reaches no steady majority of most shards"),
+        (true, false) => tracing::info!("this node reaches the majorities of most shards again"),
+        _ => {}
+    }
     match (before.is_slow, now.is_slow) {
         (false, true) => tracing::warn!(
-            "this node takes {} ms to sync, far longer than the others: it hands over its \
+            "this node takes up to {} ms to sync, far longer than the others: it hands over its \
              leaderships",
-            now.sync_micros / 1000
+            now.slowest_write_micros / 1000
         ),
         (true, false) => tracing::info!("this node's disk keeps up with the others again"),
         _ => {}

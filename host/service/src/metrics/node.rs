@@ -105,6 +105,8 @@ pub struct ReplicaFigures {
     pub has_lease: bool,
     /// How far the shard's time is behind the cluster's, in whole seconds.
     pub time_behind_seconds: u64,
+    /// How far it is behind its leader, in whole seconds.
+    pub lag_seconds: u64,
 }
 
 /// Another node.
@@ -116,6 +118,8 @@ pub struct PeerFigures {
     pub is_connected: bool,
     /// Whether that connection leads through a third node.
     pub is_relayed: bool,
+    /// Whether the connections to it keep breaking.
+    pub is_unsteady: bool,
     /// Raft messages to it that were dropped.
     pub dropped_messages: u64,
     /// Frames sent to it.
@@ -212,6 +216,9 @@ impl NodeFigures {
         each(page.gauge("raftkv_raft_commit_index", help), |one| one.status.commit.0);
         let help = "Highest applied log index";
         each(page.gauge("raftkv_raft_applied_index", help), |one| one.status.applied.0);
+        let help =
+            "Whole seconds for which the replica has lacked an entry that its leader applied";
+        each(page.gauge("raftkv_raft_lag_seconds", help), |one| one.lag_seconds);
         let help = "1 if the replica on this node leads the shard";
         each(page.gauge("raftkv_raft_leader", help), |one| leads(&one.status));
         let help = "1 if the replica leads and answers reads without asking the others";
@@ -312,6 +319,8 @@ impl NodeFigures {
         each(page.gauge("raftkv_peer_connected", help), |peer| u64::from(peer.is_connected));
         let help = "1 if the node is reached only through a third one";
         each(page.gauge("raftkv_peer_relayed", help), |peer| u64::from(peer.is_relayed));
+        let help = "1 if the connections to the node keep breaking although it runs";
+        each(page.gauge("raftkv_peer_unsteady", help), |peer| u64::from(peer.is_unsteady));
         let help = "Raft messages to the node that were dropped: no connection, or a full queue";
         let dropped = page.counter("raftkv_peer_dropped_messages_total", help);
         each(dropped, |peer| peer.dropped_messages);

@@ -117,7 +117,13 @@ fn a_thousand_shards_with_every_series_take_under_30_000_lines() {
             disputed: false,
             suspended: None,
         };
-        ReplicaFigures { shard: name.into(), status, has_lease: true, time_behind_seconds: 0 }
+        ReplicaFigures {
+            shard: name.into(),
+            status,
+            has_lease: true,
+            time_behind_seconds: 0,
+            lag_seconds: 0,
+        }
     };
     let node = NodeFigures { replicas: (0..1000).map(replica).collect(), ..NodeFigures::default() };
     let lines = metrics.text(&node).lines().count();

@@ -56,10 +56,11 @@ impl Routing {
     }
 
     /// Whether this node has a working replica of a group. One that is quarantined, waits for a
-    /// module or is on a node that is down does not count, so requests go to other nodes.
+    /// module, lags or is on a node that is down does not count, so requests go to other nodes.
     pub(crate) fn has_replica(&self, group: GroupId) -> bool {
         self.machine.shard(group).is_some()
             && !self.raft.is_halted_or_parked(group)
+            && !self.leaves_to_leader(group)
             && !self.network.is_down()
     }
 

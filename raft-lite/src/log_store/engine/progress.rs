@@ -3,6 +3,7 @@
 use std::{
     hash::{DefaultHasher, Hash, Hasher},
     sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
 };
 
 use super::{EngineOptions, witness::Nonce};
@@ -15,6 +16,7 @@ pub struct LogProgress {
     start: u64,
     found: u64,
     newest: AtomicU64,
+    slowest_micros: AtomicU64,
 }
 
 impl LogProgress {
@@ -29,11 +31,18 @@ impl LogProgress {
             start: rand::random(),
             found,
             newest: AtomicU64::new(found),
+            slowest_micros: AtomicU64::new(0),
         }
     }
 
-    pub(super) fn note(&self, write: u64) {
+    pub(super) fn note(&self, write: u64, took: Duration) {
         self.newest.store(write, Ordering::Release);
+        self.slowest_micros.fetch_max(took.as_micros() as u64, Ordering::Relaxed);
+    }
+
+    /// The time of the slowest write that has ended since the last call.
+    pub fn take_slowest_write(&self) -> Duration {
+        Duration::from_micros(self.slowest_micros.swap(0, Ordering::Relaxed))
     }
 
     /// The log's identity.
