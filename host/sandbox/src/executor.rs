@@ -21,6 +21,7 @@ use super::origin::reset_effort;
 use super::run_ends::RunEnd;
 use super::state::{Call, Entry, Job};
 use super::storage::PluginStorage;
+use super::trap_clock::TrapClock;
 
 /// Linear memory that kept instances may hold together between batches.
 pub(super) const MAX_KEPT_BYTES: usize = 32 << 20;
@@ -42,8 +43,10 @@ pub struct BatchOutcome {
     pub output_bytes: usize,
     /// The storage, with the writes of all commands that succeeded in its batch layer.
     pub storage: Box<dyn PluginStorage>,
-    /// Total fuel used. It includes reruns, so it differs between replicas.
+    /// Total fuel used. It includes reruns and the time before traps, so it differs between replicas.
     pub fuel: u64,
+    /// The part of that fuel which stands for that time. A migration has none.
+    pub trap_fuel: u64,
     /// The wakes' part of that fuel.
     pub wake_fuel: u64,
     /// Linear memory of the instance that is kept, in bytes; 0 if none is.
@@ -242,6 +245,7 @@ impl Executor {
             output_bytes: job.output_bytes,
             storage: job.storage,
             fuel: job.fuel,
+            trap_fuel: job.trap_fuel,
             wake_fuel: job.wake_fuel,
             run_end: job.run_end,
             memory_bytes,
@@ -328,6 +332,7 @@ impl Executor {
             output_bytes,
             storage,
             fuel,
+            trap_fuel: 0,
             wake_fuel: 0,
             run_end: None,
             memory_bytes: 0,
@@ -432,6 +437,7 @@ impl Executor {
             budget.exceed(job);
             return Ok(());
         }
+        budget.clock = Some(TrapClock::start());
         let is_fresh = self.reuse == Reuse::Never || budget.limits.fresh_instances;
         if !is_fresh && module.reuses_instances() {
             while !job.is_done() {
@@ -497,6 +503,7 @@ impl Executor {
         };
         let before = job.results.len();
         let visit = instance.visit(job);
+        budget.count_lost_fuel(job);
         if !matches!(visit, Ok(Visit::Returned)) {
             self.kept.pop();
         }
@@ -569,12 +576,15 @@ fn run_one(
         Err(Ended::Host(error)) => return Err(error),
     };
     job.offer_all();
+    // Only this is the same on all replicas.
+    let counted_fuel = job.fuel - fuel_before;
+    budget.count_lost_fuel(job);
     match visit {
         Visit::Trapped(failure) => {
             if !budget.give_up(limits, &failure, job) {
                 let cost = match failure.kind {
                     FailureKind::OutOfFuel => limits.fuel_per_command,
-                    _ => job.fuel - fuel_before,
+                    _ => counted_fuel,
                 };
                 module.log().fault(&failure, job.calls.get(before).map(|call| (&*job, call)));
                 job.charge_entry(cost);
@@ -595,6 +605,8 @@ struct Budget {
     limits: Limits,
     inline_fuel: Option<u64>,
     exceeded: Option<usize>,
+    /// None for a migration, whose fuel is part of a replicated result.
+    clock: Option<TrapClock>,
 }
 
 impl Budget {
@@ -605,7 +617,18 @@ impl Budget {
     /// An inline budget at or above the fuel limit is ignored.
     fn inline(limits: &Limits, fuel: Option<u64>) -> Budget {
         let inline_fuel = fuel.filter(|fuel| *fuel < limits.fuel_per_command);
-        Budget { limits: *limits, inline_fuel, exceeded: None }
+        Budget { limits: *limits, inline_fuel, exceeded: None, clock: None }
+    }
+
+    /// After a trap that may have lost fuel, raises the job's fuel to its time so far.
+    fn count_lost_fuel(&self, job: &mut Job) {
+        if mem::take(&mut job.has_lost_fuel)
+            && let Some(clock) = &self.clock
+        {
+            let lost = clock.fuel().saturating_sub(job.fuel);
+            job.fuel += lost;
+            job.trap_fuel += lost;
+        }
     }
 
     /// The limits for a command on a kept instance.

@@ -240,6 +240,9 @@ impl Instance {
             state.end().map_err(HostError::Storage)?;
             return Ok(Visit::Returned);
         };
+        let is_out_of_fuel =
+            matches!(&ended, Ended::Plugin(failure) if failure.kind == FailureKind::OutOfFuel);
+        state.job.has_lost_fuel = !is_out_of_fuel || state.phase != Phase::Running;
         match ended {
             Ended::Host(error) => Err(error),
             Ended::Plugin(_) if state.phase == Phase::Over => Ok(Visit::TrappedAfterTheEnd),

@@ -109,6 +109,7 @@ mod storage;
 mod subject;
 #[cfg(test)]
 mod tests;
+mod trap_clock;
 mod turn;
 mod validate;
 mod wasi;

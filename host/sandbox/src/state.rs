@@ -117,6 +117,10 @@ pub(super) struct Job {
     pub(super) fuel: u64,
     /// The wakes' part of it.
     pub(super) wake_fuel: u64,
+    /// The part of it that stands for the time before traps.
+    pub(super) trap_fuel: u64,
+    /// Whether the last visit ended in a trap before which fuel may have gone uncounted.
+    pub(super) has_lost_fuel: bool,
     /// The value of `fuel` at the last result.
     fuel_at_result: u64,
     /// Fuel that the last visit used before it pulled its first call.
@@ -168,6 +172,8 @@ impl Job {
             storage,
             fuel: 0,
             wake_fuel: 0,
+            trap_fuel: 0,
+            has_lost_fuel: false,
             fuel_at_result: 0,
             setup_fuel: 0,
             output_bytes: 0,

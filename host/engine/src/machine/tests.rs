@@ -13,6 +13,7 @@ mod shipped;
 mod structural;
 mod tombstones;
 mod transactions;
+mod traps;
 mod wakes;
 
 use std::{path::Path, sync::Arc};

@@ -368,7 +368,7 @@ impl Keyspace {
         }
         self.report.emit(&batch.events);
         let result = batch.results.pop().expect("the first command of a batch always runs");
-        Ok((result, batch.fuel > self.fuel() / 2))
+        Ok((result, batch.fuel - batch.trap_fuel > self.fuel() / 2))
     }
 
     /// Like [`Self::apply`]. A query's fuel is not reported, so it first runs with half of it.

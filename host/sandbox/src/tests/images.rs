@@ -124,7 +124,8 @@ fn a_module_of_the_sdk_has_the_results_and_the_fuel_of_a_new_instance() {
             let mut executor = Executor::new(engine(), reuse).unwrap();
             let storage = Box::new(TestStorage::default());
             let outcome = executor.apply(&module, &limits, calls.clone(), storage).unwrap();
-            (outcome.results, outcome.fuel, TestStorage::back(outcome.storage))
+            let fuel = outcome.fuel - outcome.trap_fuel;
+            (outcome.results, fuel, TestStorage::back(outcome.storage))
         });
         assert!(reset == new, "{limits:?}: fuel {} and {}", reset.1, new.1);
     }

@@ -14,4 +14,5 @@ mod refusals;
 mod resets;
 mod shared_code;
 mod support;
+mod traps;
 mod wasi;

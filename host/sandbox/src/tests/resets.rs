@@ -146,7 +146,7 @@ fn results_and_costs_are_those_of_new_instances() {
         let [reset, new] = executors.each_mut().map(|executor| {
             let call = call(payload(&steps));
             let (outcome, cost) = executor.apply_one(&module, &limits(), call, storage()).unwrap();
-            (outcome.results, outcome.fuel, cost)
+            (outcome.results, outcome.fuel - outcome.trap_fuel, cost)
         });
         assert!(reset == new, "command {number}: {steps:?}");
     }

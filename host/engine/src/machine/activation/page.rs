@@ -148,7 +148,7 @@ impl<'a> Converter<'a> {
                 false => executor.migrate(module, &limits, MAX_FUEL, call, storage),
             })
         })?;
-        self.fuel += outcome.fuel;
+        self.fuel += outcome.fuel - outcome.trap_fuel;
         let storage =
             MemoryStorage::back(outcome.storage).ok_or("the executor returned another storage")?;
         let rows = storage
