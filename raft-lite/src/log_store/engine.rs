@@ -6,9 +6,8 @@
 //! for each group ([`record`]), and in memory too, so that `state` reads no disk.
 //!
 //! A buffered write stays in memory and goes to disk with the next synced one, in
-//! the same batch. So the disk never holds more than one batch that is not synced.
-//! Raft-engine needs that: when it recovers, it checks entries in the last batch
-//! only, and a power cut may tear an earlier one and spare a later one.
+//! the same batch, because a file never holds more than one batch that is not synced
+//! (see [`one_by_one`]).
 //!
 //! Invariants:
 //! - `slots` reflects all written batches and pending writes;
@@ -23,6 +22,7 @@ mod commit_queue;
 mod copy;
 mod files;
 mod guard;
+mod one_by_one;
 mod progress;
 mod purge;
 mod record;

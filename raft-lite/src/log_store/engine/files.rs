@@ -17,6 +17,8 @@ use std::{
 
 use raft_engine::env::{DefaultFileSystem, FileSystem, Permission, WriteExt};
 
+use super::one_by_one::{LogFile, OneByOne};
+
 /// Zeros are written ahead of batches of at most this size.
 const SMALL_BATCH_BYTES: usize = 32 << 10;
 /// Zeros written at once. The batch before them waits until they are synced.
@@ -25,20 +27,20 @@ const AHEAD_BYTES: u64 = 256 << 10;
 /// every later sync of a part of it costs more.
 static PAGE: [u8; 4096] = [0; 4096];
 
-/// The operating system's files, written through [`ZeroAhead`].
+/// The operating system's files, written through [`OneByOne`] and [`ZeroAhead`].
 pub(super) struct LogFiles;
 
 impl FileSystem for LogFiles {
-    type Handle = <DefaultFileSystem as FileSystem>::Handle;
+    type Handle = LogFile;
     type Reader = <DefaultFileSystem as FileSystem>::Reader;
-    type Writer = ZeroAhead<<DefaultFileSystem as FileSystem>::Writer>;
+    type Writer = OneByOne<ZeroAhead<<DefaultFileSystem as FileSystem>::Writer>>;
 
     fn create<P: AsRef<Path>>(&self, path: P) -> io::Result<Self::Handle> {
-        DefaultFileSystem.create(path)
+        DefaultFileSystem.create(path).map(LogFile::new)
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> io::Result<Self::Handle> {
-        DefaultFileSystem.open(path, permission)
+        DefaultFileSystem.open(path, permission).map(LogFile::new)
     }
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
@@ -50,11 +52,12 @@ impl FileSystem for LogFiles {
     }
 
     fn new_reader(&self, handle: Arc<Self::Handle>) -> io::Result<Self::Reader> {
-        DefaultFileSystem.new_reader(handle)
+        DefaultFileSystem.new_reader(handle.descriptor())
     }
 
     fn new_writer(&self, handle: Arc<Self::Handle>) -> io::Result<Self::Writer> {
-        DefaultFileSystem.new_writer(handle).map(ZeroAhead::new)
+        let writer = DefaultFileSystem.new_writer(handle.descriptor())?;
+        Ok(OneByOne::new(handle, ZeroAhead::new(writer)))
     }
 }
 

@@ -5,7 +5,7 @@ use std::{
     fs::{self, OpenOptions},
     io::Write as _,
     path::PathBuf,
-    sync::atomic::AtomicBool,
+    sync::{atomic::AtomicBool, mpsc},
     thread,
 };
 
@@ -14,7 +14,11 @@ use raft_kv_golden::sized;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tempfile::TempDir;
 
-use super::{witness::newest_append_file, *};
+use super::{
+    one_by_one::BEFORE_SYNC,
+    witness::{REWRITTEN, newest, newest_append_file},
+    *,
+};
 use crate::{
     log_store::conformance::{self, Model, Subject, at, create, entries, entry, hard_state, write},
     types::{INITIAL_POSITION, Term},
@@ -393,6 +397,63 @@ fn append_large(subject: &EngineSubject, group: GroupId, indexes: std::ops::Rang
         let entry = LogEntry::new(Index(index), Term(6), Bytes::from(vec![1; 200_000]));
         write(subject.store(), [(group, LogChange::Append(vec![entry]))]);
     }
+}
+
+/// Runs `work`, and copies the log's folder before each of its syncs. Gives each copy's newest file of rewritten
+/// entries, and how much of that file was durable.
+fn copies_before_syncs(
+    subject: &EngineSubject,
+    work: impl FnOnce(&Engine) + Send,
+) -> Vec<(PathBuf, u64)> {
+    let (folder, engine) = (subject.folder(), &subject.store().engine);
+    let (sender, copies) = mpsc::channel();
+    let (mut count, mut synced) = (0, (0, 0));
+    let before_sync = move || {
+        count += 1;
+        let copy = folder.with_file_name(format!("cut-{count}"));
+        copy_folder(&folder, &copy);
+        let (number, file) = newest(&copy, REWRITTEN).unwrap().unwrap();
+        let durable = if number == synced.0 { synced.1 } else { HEADER_BYTES };
+        synced = (number, used_bytes(&file));
+        sender.send((file, durable)).unwrap();
+    };
+    // Raft-engine's cache on this thread may hold a block of another store.
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            BEFORE_SYNC.set(Some(Box::new(before_sync)));
+            work(engine);
+        });
+    });
+    copies.try_iter().collect()
+}
+
+#[test]
+fn a_power_cut_while_entries_are_rewritten_loses_none() {
+    // A file has room for all three entries, and raft-engine rewrites each as a batch of its own.
+    let options = EngineOptions { target_file_bytes: 1 << 20, ..EngineOptions::default() };
+    let (subject, group) = (EngineSubject::new(options), GroupId(1));
+    write(subject.store(), [(group, create(INITIAL_POSITION))]);
+    append_large(&subject, group, 6..9);
+    let before = Model::read_from(subject.store());
+    let copies = copies_before_syncs(&subject, |engine| {
+        engine.purge_manager().must_rewrite_append_queue(None, None);
+        engine.purge_manager().must_rewrite_rewrite_queue();
+    });
+    let mut cuts = 0;
+    for (file, durable) in copies {
+        // The disk loses one sector of the first entry that was not synced, and keeps all that follows.
+        let lost = durable as usize + 1024..durable as usize + 1536;
+        if used_bytes(&file) < lost.end as u64 {
+            continue;
+        }
+        let mut content = fs::read(&file).unwrap();
+        content[lost].fill(0);
+        fs::write(&file, content).unwrap();
+        let store = EngineLogStore::open(file.parent().unwrap(), options).unwrap();
+        assert!(Model::read_from(&store) == before, "{file:?} was torn behind {durable}");
+        cuts += 1;
+    }
+    assert_eq!(cuts, 6, "each entry is torn in each of its two copies");
 }
 
 fn bytes_in(files: &[PathBuf]) -> u64 {
