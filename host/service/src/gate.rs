@@ -101,16 +101,12 @@ impl Gate {
     fn pass(self: &Arc<Self>, proposal: Proposal) -> Option<Proposal> {
         let (group, order) = (proposal.group, proposal.commands.first().and_then(Order::peek));
         let locks = match &order {
-            Some(Order::Prepare(prepare)) => Some((prepare.attempt.id, Slot(prepare.attempt.home))),
+            Some(Order::Prepare(prepare)) => Some(prepare.attempt.id),
             _ => None,
         };
         let claim = match order.as_ref().map_or(Claim::None, claim_of) {
             // A drain waits for claims too.
-            Claim::Begins(_)
-                if self.is_banned(group, Slot(proposal.commands[0].slot), Instant::now()) =>
-            {
-                Claim::None
-            }
+            Claim::Begins(_) if self.is_banned(group, Instant::now()) => Claim::None,
             claim => claim,
         };
         let needs_queue = locks.is_some()
@@ -120,7 +116,7 @@ impl Gate {
             return Some(proposal);
         }
         self.with_queue(group, |queue, turn| match order {
-            _ if locks.is_some_and(|(_, home)| self.is_banned(group, home, turn.now)) => {
+            _ if locks.is_some() && self.is_banned(group, turn.now) => {
                 turn.refused.push(proposal);
             }
             Some(order @ (Order::Prepare(_) | Order::Decide(_))) => {
@@ -212,7 +208,7 @@ impl Gate {
             let unwanted = |waiter: &Waiter<Proposal>| {
                 !leads
                     || !waiter.item.reply.is_awaited()
-                    || waiter.locks.is_some_and(|(_, home)| self.is_banned(group, home, now))
+                    || (waiter.locks.is_some() && self.is_banned(group, now))
             };
             self.take_turn(queues, group, |queue, turn| queue.sweep(unwanted, turn));
         }

@@ -7,11 +7,12 @@ mod attempts;
 mod cleanup;
 mod compares;
 mod losers;
+mod outages;
 mod recovery;
 mod unlocked;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     slice,
     sync::{
         Arc,
@@ -24,13 +25,14 @@ use parking_lot::Mutex;
 use prost::Message;
 use raft_kv_common::bounds::Bound;
 use raft_kv_engine::{Machine, is_shipped_kv};
+use raft_kv_peer::Network;
 use raft_kv_sandbox::without_visitor;
 use raft_kv_storage::Slot;
 use raft_kv_topology::{
     DECLARED_KV_PROTOCOL, add_trace,
     transaction::{Call, Coordinator, Ending, MAX_CALLS, MAX_REQUEST_BYTES, Receipt},
 };
-use raft_lite::{Budget, Command, MultiRaft, NodeId, Tenant};
+use raft_lite::{Budget, Command, GroupId, MultiRaft, NodeId, Tenant};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
@@ -135,6 +137,7 @@ type Answer = Result<Vec<Bytes>, TransactionError>;
 /// Coordinates the transactions that a node receives, and recovers those that others have left.
 pub struct Transactions {
     raft: Arc<MultiRaft>,
+    network: Arc<Network>,
     machine: Arc<Machine>,
     here: NodeId,
     meta: Arc<MetaWatch>,
@@ -150,6 +153,8 @@ pub struct Transactions {
     /// They wait to be proposed together.
     forgets: Mutex<Vec<(KeyspaceId, Command)>>,
     losers: losers::Losers,
+    /// The shards that have left an order unanswered, and no later probe has reached.
+    silent: Mutex<BTreeSet<GroupId>>,
     counts: Counts,
 }
 
@@ -166,6 +171,7 @@ impl Transactions {
     pub(super) fn new(node: &LocalNode, handles: &Handles) -> Self {
         Transactions {
             raft: Arc::clone(&node.raft),
+            network: Arc::clone(&node.network),
             machine: Arc::clone(&node.machine),
             here: node.info.number,
             meta: Arc::clone(&handles.meta),
@@ -179,6 +185,7 @@ impl Transactions {
             fences: Mutex::default(),
             forgets: Mutex::default(),
             losers: losers::Losers::default(),
+            silent: Mutex::default(),
             counts: Counts::default(),
         }
     }

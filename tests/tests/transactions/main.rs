@@ -10,6 +10,7 @@ mod fixture;
 mod front;
 mod gate;
 mod hot_keys;
+mod outages;
 mod reads;
 mod recovery;
 mod scans;

@@ -5,7 +5,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_storage::{Slot, SlotRange};
 use raft_lite::GroupId;
 
 use super::Gate;
@@ -17,30 +16,21 @@ const LONGEST_DRAIN: Duration = Duration::from_secs(2);
 /// `Prepare`s that are refused.
 pub(super) struct Ban {
     groups: BTreeSet<GroupId>,
-    cause: Cause,
+    drain: u64,
     until: Instant,
 }
 
-#[derive(PartialEq)]
-enum Cause {
-    Drain(u64),
-    SilentHomes(Vec<SlotRange>),
-}
-
 impl Gate {
-    fn ban(&self, groups: BTreeSet<GroupId>, cause: Cause, time: Duration) {
+    fn ban(&self, groups: BTreeSet<GroupId>, drain: u64, time: Duration) {
         let (mut bans, now) = (self.bans.lock(), Instant::now());
-        bans.retain(|ban| now < ban.until && (ban.cause != cause || ban.groups != groups));
-        bans.push(Ban { groups, cause, until: now + time });
+        bans.retain(|ban| now < ban.until && (ban.drain != drain || ban.groups != groups));
+        bans.push(Ban { groups, drain, until: now + time });
     }
 
-    pub(super) fn is_banned(&self, group: GroupId, home: Slot, now: Instant) -> bool {
+    pub(super) fn is_banned(&self, group: GroupId, now: Instant) -> bool {
         let mut bans = self.bans.lock();
         bans.retain(|ban| now < ban.until);
-        bans.iter().filter(|ban| ban.groups.contains(&group)).any(|ban| match &ban.cause {
-            Cause::Drain(_) => true,
-            Cause::SilentHomes(homes) => homes.iter().any(|range| range.contains(home)),
-        })
+        bans.iter().any(|ban| ban.groups.contains(&group))
     }
 
     /// Whether the group is led here, and has or expects a lock.
@@ -48,11 +38,6 @@ impl Gate {
         let queues = self.stripe(group).queues.lock();
         let expects = queues.get(&group).is_some_and(|queue| !queue.is_idle());
         (expects || self.has_locks(group)) && self.exit.leads(group)
-    }
-
-    /// For this time, transactions that these slots decide take no locks in the group.
-    pub(crate) fn refuse_homes(&self, group: GroupId, homes: Vec<SlotRange>, time: Duration) {
-        self.ban([group].into(), Cause::SilentHomes(homes), time);
     }
 
     /// Refuses new locks in these groups, and waits for the end of those in the ones that this node leads. They then
@@ -71,7 +56,7 @@ impl Gate {
                 return Err(group);
             }
         }
-        self.ban(groups.clone(), Cause::Drain(id), LONGEST_DRAIN + time);
+        self.ban(groups.clone(), id, LONGEST_DRAIN + time);
         for group in groups {
             while self.is_busy(group) {
                 if began.elapsed() > LONGEST_DRAIN {
@@ -85,6 +70,6 @@ impl Gate {
     }
 
     pub(crate) fn end_drain(&self, id: u64) {
-        self.bans.lock().retain(|ban| ban.cause != Cause::Drain(id));
+        self.bans.lock().retain(|ban| ban.drain != id);
     }
 }

@@ -49,8 +49,8 @@ pub(super) struct Waiter<T> {
     pub(super) item: T,
     /// In ascending order.
     pub(super) slots: Vec<Slot>,
-    /// The attempt that will lock them, and its home.
-    pub(super) locks: Option<(u64, Slot)>,
+    /// The attempt that will lock them.
+    pub(super) locks: Option<u64>,
     pub(super) until: Instant,
     /// It waits for a stuck lock too, since no work for other slots waits with it.
     pub(super) is_patient: bool,
@@ -134,7 +134,7 @@ impl<T> Queue<T> {
                 self.freed.insert(slot);
             } else {
                 // Its coordinator has given up, so only recovery would release a lock that it took now.
-                let is_own = |waiter: &Waiter<T>| waiter.locks.is_some_and(|it| it.0 == attempt);
+                let is_own = |waiter: &Waiter<T>| waiter.locks == Some(attempt);
                 self.refuse_in(slot, is_own, turn);
             }
         }
@@ -212,7 +212,7 @@ impl<T> Queue<T> {
     }
 
     fn pass(&mut self, waiter: Waiter<T>, turn: &mut Turn<'_, T>) {
-        let mut attempt = waiter.locks.map(|(attempt, _)| attempt);
+        let mut attempt = waiter.locks;
         for &slot in &waiter.slots {
             if let Claim::Begins(update) = waiter.claim {
                 let until = turn.now + CLAIMED_FOR;

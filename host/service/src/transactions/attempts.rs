@@ -1,6 +1,7 @@
 //! Proposes the orders of a transaction's attempts, until one ends it or its time is over.
 
 use std::{
+    pin::pin,
     slice,
     sync::{Arc, atomic::Ordering::Relaxed},
 };
@@ -10,7 +11,7 @@ use raft_kv_peer::Forward;
 use raft_kv_sandbox::MAX_OUTPUT_BYTES;
 use raft_kv_storage::Slot;
 use raft_kv_topology::transaction::{Call, Ending, Heard, Next};
-use raft_lite::{Command, CommandOutcome, Permit, Rejection, RequestError, Tenant};
+use raft_lite::{Command, CommandOutcome, Permit, Rejection, Tenant};
 
 use super::{Admitted, MAX_ATTEMPTS, Transactions};
 use crate::{
@@ -107,7 +108,8 @@ impl Transactions {
         let (commands, makes_room) =
             (slice::from_ref(command), options.makes_room && !is_long_read);
         let forward = Forward { group, commands, makes_room, output_bytes, until };
-        match self.proposals.propose_in_turn(route, forward, turn, *options).await?.pop() {
+        let proposal = pin!(self.proposals.propose_in_turn(route, forward, turn, *options));
+        match self.watch(group, proposal).await?.pop() {
             Some(CommandOutcome::Applied(receipt)) => {
                 route.answer_bytes.store(receipt.len() / calls.max(1), Relaxed);
                 self.admission.pacer.charge_bytes(receipt.len(), route.nodes.len());
@@ -124,6 +126,7 @@ impl Transactions {
 impl Running<'_> {
     /// Gives the cause in place of [`Ending::Later`].
     async fn run(mut self, generation: Option<u64>) -> Result<Ending, ServiceError> {
+        self.transactions.check_shards(self.admitted).await?;
         let (mut command, mut has_locks) = (self.begin(generation)?, false);
         loop {
             if self.admitted.coordinator.is_deciding() && self.stops_at("decide") {
@@ -161,13 +164,6 @@ impl Running<'_> {
         let table = routing.table();
         let owner = |slot| table.owner_for(options.keyspace, slot, *operation);
         let home = owner(coordinator.home())?;
-        for call in coordinator.calls() {
-            let route = owner(call.slot())?;
-            // Locks on healthy shards would only wait.
-            if routing.is_leaderless(route) {
-                return Err(routing.request_error(RequestError::NotLeader { leader: None }, route));
-            }
-        }
         let fence = fences.lock().get(&coordinator.home()).copied().unwrap_or(0);
         let (ticket, generation) =
             (routing.unix_ms().max(fence), generation.unwrap_or(home.generation));
@@ -191,6 +187,9 @@ impl Running<'_> {
             Ok(route) => route,
             Err(error) => return (Heard::NotProposed, Some(error)),
         };
+        if has_locks && self.transactions.lacks_majority(&route) {
+            return (Heard::NotProposed, Some(self.transactions.no_leader(&route)));
+        }
         match self.transactions.propose_order(&route, command, has_locks, self.admitted).await {
             // A proposal enters the log once at most, so these need no verdict from a home that may be frozen.
             Ok(CommandOutcome::Rejected(EntryFull)) => {

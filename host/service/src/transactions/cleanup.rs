@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     mem,
+    pin::pin,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, Instant},
 };
@@ -21,7 +22,7 @@ use crate::{
 };
 
 /// How long one stage of a cleanup is tried.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+const PATIENCE: Duration = Duration::from_secs(2);
 /// How long a `Forget` waits for others.
 const FORGET_AFTER: Duration = Duration::from_millis(20);
 
@@ -95,8 +96,11 @@ impl Transactions {
                     output_bytes: 0,
                     until,
                 };
-                let outcomes =
-                    self.proposals.propose_one(route, forward, CallOptions::default()).await;
+                let outcomes = {
+                    let proposal =
+                        pin!(self.proposals.propose_one(route, forward, CallOptions::default()));
+                    self.watch(group, proposal).await
+                };
                 commands.into_iter().zip(outcomes.unwrap_or_default())
             });
         }

@@ -11,13 +11,12 @@ use raft_kv_common::failpoint;
 use raft_kv_engine::Shard;
 use raft_kv_storage::Slot;
 use raft_kv_topology::transaction::Cleanup;
-use raft_lite::GroupId;
 use tokio::{
     task::{AbortHandle, JoinSet},
     time::sleep,
 };
 
-use super::{Transactions, cleanup::PATIENCE};
+use super::Transactions;
 
 const ROUND: Duration = Duration::from_millis(250);
 /// Commits are read once in this many rounds, and are old when they are seen again.
@@ -61,13 +60,12 @@ impl Transactions {
 
 impl Recovery {
     fn end_locks(&mut self, shard: &Shard) {
-        let (group, keyspace) = (shard.record().group, shard.record().keyspace.id);
+        let keyspace = shard.record().keyspace.id;
         for mark in shard.locks().all() {
             let attempt = mark.lock.attempt;
             if mark.since.elapsed() >= attempt.patience() {
                 let cleanup = Cleanup::of_lock(keyspace, &mark.lock);
-                let ending =
-                    end_lock(Arc::clone(&self.transactions), cleanup, group, Slot(attempt.home));
+                let ending = end_lock(Arc::clone(&self.transactions), cleanup);
                 self.begin((Slot(mark.lock.id.slot), attempt.id), ending);
             }
         }
@@ -94,25 +92,7 @@ impl Recovery {
     }
 }
 
-/// While the home is silent, its transactions may lock no more slots of this group.
-async fn end_lock(
-    transactions: Arc<Transactions>,
-    mut cleanup: Cleanup,
-    group: GroupId,
-    home: Slot,
-) {
-    let keyspace = cleanup.keyspace();
-    let refusing = async {
-        loop {
-            sleep(PATIENCE / 2).await;
-            if let Ok(route) = transactions.routing.table().owner(keyspace, home) {
-                transactions.gate.refuse_homes(group, route.slots.to_vec(), PATIENCE / 2 + ROUND);
-            }
-        }
-    };
-    tokio::select! {
-        () = transactions.clean_up(&mut cleanup, LONG_PATIENCE) => {}
-        () = refusing => {}
-    }
+async fn end_lock(transactions: Arc<Transactions>, mut cleanup: Cleanup) {
+    transactions.clean_up(&mut cleanup, LONG_PATIENCE).await;
     transactions.counts.recovered.fetch_add(cleanup.has_released().into(), Relaxed);
 }

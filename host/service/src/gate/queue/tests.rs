@@ -25,7 +25,7 @@ impl Shard {
         let waiter = Waiter {
             item,
             slots: slots.iter().copied().map(Slot).collect(),
-            locks: locks.then_some((item, Slot(99))),
+            locks: locks.then_some(item),
             until: self.turn.now + WAIT,
             is_patient: !locks && slots.len() == 1,
             yields: YIELDING.contains(&item),
