@@ -78,7 +78,8 @@ pub struct Config {
     /// the log when they are needed.
     pub node_cache_bytes: u64,
     /// Bytes of committed entries that may wait to be applied, of all groups together. A
-    /// follower that has as much again in its log takes no more in.
+    /// follower that has as much again in its log takes no more in. It also sizes the queue of
+    /// other nodes' messages.
     pub node_apply_backlog_bytes: u64,
     /// Entries that a learner may lag behind and be made a voter.
     pub promotion_lag_entries: u64,

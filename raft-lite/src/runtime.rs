@@ -66,8 +66,10 @@ use crate::{
     worker::{Input, Worker, WorkerParts},
 };
 
-/// Bytes of other nodes' messages that may wait for the workers.
-const MESSAGE_BUDGET_BYTES: usize = 256 << 20;
+/// Bytes of other nodes' messages that may wait for the workers: as many as may wait to be applied, within
+/// these bounds. The least has room for the largest entry, whatever the leader's settings are.
+const LEAST_MESSAGE_BYTES: u64 = 32 << 20;
+const MOST_MESSAGE_BYTES: u64 = 256 << 20;
 /// Stack of an applier: a plugin's own stack limit must always be reached first.
 const APPLIER_STACK_BYTES: usize = 8 << 20;
 
@@ -135,6 +137,8 @@ impl MultiRaft {
         let (inboxes, receivers): (Vec<_>, Vec<_>) =
             (0..config.workers).map(|_| bounded(config.inbox_capacity)).unzip();
         let budget = Budget::new(config.proposal_budget_bytes);
+        let message_bytes =
+            config.node_apply_backlog_bytes.clamp(LEAST_MESSAGE_BYTES, MOST_MESSAGE_BYTES);
         let registry = Arc::<Registry>::default();
         let upkeep =
             Arc::new(Upkeep::new(Arc::clone(&parts.log), Arc::clone(&parts.state_machine)));
@@ -156,7 +160,7 @@ impl MultiRaft {
             budget,
             gate: OnceLock::new(),
             holds: Arc::default(),
-            message_budget: Budget::new(MESSAGE_BUDGET_BYTES),
+            message_budget: Budget::new(message_bytes as usize),
             clock: Arc::clone(&parts.clock),
             liveness,
             time: Arc::new(ClusterTime::new(Arc::clone(&parts.clock), &config)),

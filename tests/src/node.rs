@@ -485,6 +485,11 @@ impl Node {
         self.memory_bytes("RssAnon:")
     }
 
+    /// The highest [`Node::resident_bytes`] since the process started.
+    pub fn peak_resident_bytes(&self) -> u64 {
+        self.memory_bytes("VmHWM:")
+    }
+
     fn memory_bytes(&self, label: &str) -> u64 {
         let path = format!("/proc/{}/status", self.process_id());
         let status = fs::read_to_string(path).expect("the process runs");

@@ -1,10 +1,24 @@
 //! The cores and the memory that the process may use, and the defaults that follow from them.
+//!
+//! Every default that bounds memory is derived here, so that their sum fits a machine of 1 GiB or more. The limits
+//! of a single request are the same on all machines, since nodes and clients have to agree on them.
 
 use std::{fs, path::Path, thread};
 
+use raft_kv_engine::DEFAULT_EVENT_BYTES;
+use raft_kv_sandbox::WORKFLOW_CACHE_BYTES;
+use raft_kv_service::RequestLimits;
 use raft_kv_storage::StorageOptions;
 
+use super::ServerLimits;
+
 const MIB: u64 = 1 << 20;
+/// With this much memory no bound is lowered. A machine of 8 GiB has it, whatever its kernel keeps.
+const AMPLE_MEMORY_BYTES: u64 = 7 * 1024 * MIB;
+/// No bound is lower than this, which has room for the largest value.
+const LEAST_BYTES: u64 = 16 * MIB;
+/// The least number of paused pipelines.
+const LEAST_PIPELINES: usize = 32;
 /// The assumed memory if detection fails.
 const USUAL_MEMORY_BYTES: u64 = 4096 * MIB;
 
@@ -37,14 +51,44 @@ impl Resources {
         raft_lite::Config {
             workers: (self.cores / 8).clamp(1, 4),
             appliers: (self.cores / 4).clamp(1, 8),
-            node_cache_bytes: self.part(16).clamp(16 * MIB, usual.node_cache_bytes),
+            proposal_budget_bytes: self.for_requests(usual.proposal_budget_bytes),
+            node_cache_bytes: self.scaled(usual.node_cache_bytes),
+            node_apply_backlog_bytes: self.scaled(usual.node_apply_backlog_bytes),
             ..usual
         }
     }
 
+    /// The defaults of the limits on requests and answers.
+    pub fn requests(self) -> RequestLimits {
+        let usual = RequestLimits::default();
+        RequestLimits {
+            node_request_bytes: self.for_requests(usual.node_request_bytes),
+            // A long answer gets only half of it.
+            answer_bytes: usual.answer_bytes.min(self.part(16).max(2 * LEAST_BYTES) as usize),
+            ..usual
+        }
+    }
+
+    /// The defaults of the server. The longest message can arrive on any machine.
+    pub fn server(self) -> ServerLimits {
+        let usual = ServerLimits::default();
+        let incoming_bytes = self.scaled(usual.incoming_bytes as u64) as usize;
+        let paused_pipelines = self.proportion(usual.paused_pipelines as u64) as usize;
+        ServerLimits {
+            incoming_bytes: incoming_bytes.max(RequestLimits::default().message_bytes()),
+            paused_pipelines: paused_pipelines.max(LEAST_PIPELINES),
+            ..usual
+        }
+    }
+
+    /// The default of the memory for recent events.
+    pub fn event_bytes(self) -> usize {
+        self.scaled(DEFAULT_EVENT_BYTES as u64) as usize
+    }
+
     /// The default of the memory for workflow runs between their turns.
     pub fn workflow_cache_bytes(self) -> usize {
-        raft_kv_sandbox::WORKFLOW_CACHE_BYTES.min(self.part(8) as usize)
+        self.scaled(WORKFLOW_CACHE_BYTES as u64) as usize
     }
 
     /// The defaults of the database, from those that its disk allows. The system's page cache has the rest of
@@ -57,6 +101,22 @@ impl Resources {
             background_jobs: (self.cores / 2).clamp(2, 16).min(of_disk.background_jobs),
             ..of_disk
         }
+    }
+
+    /// A bound on requests under way. It has room for all parts of the largest batch, if the memory allows that.
+    fn for_requests(self, usual: usize) -> usize {
+        let batch_bytes = RequestLimits::default().request_bytes as u64 / 8 * 9;
+        self.scaled(usual as u64).max(batch_bytes.min(self.part(12))) as usize
+    }
+
+    /// A bound in bytes, in proportion to the memory and in whole MiB.
+    fn scaled(self, usual: u64) -> u64 {
+        (self.proportion(usual / MIB) * MIB).max(LEAST_BYTES)
+    }
+
+    /// All of `usual` with ample memory, and otherwise its share of that.
+    fn proportion(self, usual: u64) -> u64 {
+        usual * self.memory_bytes.min(AMPLE_MEMORY_BYTES) / AMPLE_MEMORY_BYTES
     }
 
     /// The memory divided by `divisor`, rounded down to whole MiB.
@@ -129,7 +189,7 @@ mod tests {
         // Cores and MiB; workers, appliers and jobs; MiB of memtables, block cache and log cache.
         for (cores, memory, threads, caches) in [
             (1, 256, (1, 1, 2), (4, 32, 16)),
-            (2, 2048, (1, 1, 2), (16, 256, 128)),
+            (2, 2048, (1, 1, 2), (16, 256, 73)),
             (8, 16_384, (1, 2, 4), (64, 256, 256)),
             (16, 65_536, (2, 4, 8), (64, 1024, 256)),
             (192, 1_048_576, (4, 8, 16), (64, 16_384, 256)),
@@ -142,6 +202,49 @@ mod tests {
             let found =
                 (memtable_bytes >> 20, block_cache_bytes >> 20, raft.node_cache_bytes >> 20);
             assert_eq!(found, caches, "{memory} MiB");
+        }
+    }
+
+    fn with_mebibytes(memory: u64) -> Resources {
+        Resources { cores: 2, memory_bytes: memory * MIB }
+    }
+
+    #[test]
+    fn a_machine_of_eight_gibibytes_has_the_usual_bounds() {
+        let (resources, usual) = (with_mebibytes(7500), raft_lite::Config::default());
+        let text = |value: &dyn std::fmt::Debug| format!("{value:?}");
+        assert_eq!(text(&resources.requests()), text(&RequestLimits::default()));
+        assert_eq!(text(&resources.server()), text(&ServerLimits::default()));
+        assert_eq!(resources.event_bytes(), DEFAULT_EVENT_BYTES);
+        assert_eq!(resources.workflow_cache_bytes(), WORKFLOW_CACHE_BYTES);
+        let raft = resources.raft();
+        assert_eq!(raft.proposal_budget_bytes, usual.proposal_budget_bytes);
+        assert_eq!(raft.node_cache_bytes, usual.node_cache_bytes);
+        assert_eq!(raft.node_apply_backlog_bytes, usual.node_apply_backlog_bytes);
+    }
+
+    /// The sum is that of `docs/bounds.md`.
+    #[test]
+    fn all_bounds_together_fit_the_memory_and_admit_the_largest_batch() {
+        for memory in (1024..16_384).step_by(16) {
+            let resources = with_mebibytes(memory);
+            let (requests, server, raft) =
+                (resources.requests(), resources.server(), resources.raft());
+            let storage = resources.storage(StorageOptions::default());
+            let sum = server.incoming_bytes
+                + server.paused_pipelines * (2 << 20)
+                + requests.node_request_bytes * 11 / 4
+                + requests.answer_bytes * 5 / 4
+                + raft.proposal_budget_bytes
+                + raft.node_cache_bytes as usize
+                + raft.node_apply_backlog_bytes as usize * 2
+                + resources.event_bytes()
+                + resources.workflow_cache_bytes()
+                + storage.block_cache_bytes * 9 / 8
+                + storage.memtable_bytes * 6;
+            assert!(sum as u64 <= (memory - 64) * MIB, "{} of {memory} MiB", sum >> 20);
+            let room = requests.node_request_bytes.min(raft.proposal_budget_bytes);
+            assert!(room > requests.request_bytes, "{memory} MiB");
         }
     }
 }

@@ -18,6 +18,7 @@ mod probes;
 mod program;
 mod settings;
 mod small_disks;
+mod small_memory;
 mod startup;
 mod stderr;
 mod strangers;

@@ -32,7 +32,7 @@ use raft_kv::{
         usual_storage,
     },
 };
-use raft_kv_engine::{CompileLimits, Compiler, DEFAULT_EVENT_BYTES};
+use raft_kv_engine::{CompileLimits, Compiler};
 use raft_kv_service::{BalancerConfig, RequestLimits};
 use raft_kv_storage::{LEAST_BLOB_BYTES, StorageOptions};
 use raft_kv_topology::check_zone;
@@ -48,6 +48,9 @@ const LEAST_LOG_BYTES: u64 = 16 << 20;
 
 /// The largest command has to be accepted.
 const LEAST_PROPOSAL_BYTES: usize = 16 << 20;
+
+/// A smaller number is a mistake, such as a missing unit.
+const MEMORY_BYTES: RangeInclusive<u64> = 64 << 20..=1 << 50;
 
 /// Long reads must leave some of Tokio's 512 blocking threads to other work.
 const MOST_LONG_READS: usize = 384;
@@ -227,7 +230,9 @@ impl Settings {
         let usual_reserve = "a twentieth of the disk, from 256 MiB to 1 GiB (more with more background jobs), but at most a quarter";
         let disk_reserve_bytes =
             sources.optional("storage.disk-reserve-bytes", None, usual_reserve)?;
-        let resources = Resources::detect();
+        let mut resources = Resources::detect();
+        resources.memory_bytes =
+            sources.within("server.memory-bytes", resources.memory_bytes, MEMORY_BYTES)?;
         let usual_storage = resources.storage(usual_storage(&data_dir, disk_reserve_bytes));
         let node = NodeConfig {
             node_id,
@@ -251,7 +256,7 @@ impl Settings {
                 slots: sources.optional("slots", arguments.slots, &DEFAULT_SLOTS.to_string())?,
                 plugin: sources.optional("plugin", arguments.plugin, "the key-value store")?,
             },
-            limits: node_limits(&mut sources)?,
+            limits: node_limits(&mut sources, resources)?,
             storage: storage(&mut sources, usual_storage)?,
             disk_reserve_bytes,
             balancer: balancer(&mut sources, arguments.replace_after)?,
@@ -366,14 +371,14 @@ fn timeout(sources: &mut Sources, key: &str, default: Duration) -> Result<Durati
     }
 }
 
-fn node_limits(sources: &mut Sources) -> Result<NodeLimits, String> {
-    let (requests, server) = (limits(sources)?, server(sources)?);
-    let event_bytes = sources.positive("limits.event-bytes", DEFAULT_EVENT_BYTES)?;
+fn node_limits(sources: &mut Sources, resources: Resources) -> Result<NodeLimits, String> {
+    let requests = limits(sources, resources.requests())?;
+    let server = server(sources, resources.server())?;
+    let event_bytes = sources.positive("limits.event-bytes", resources.event_bytes())?;
     Ok(NodeLimits { requests, server, callers: caller_limits::read(sources)?, event_bytes })
 }
 
-fn server(sources: &mut Sources) -> Result<ServerLimits, String> {
-    let default = ServerLimits::default();
+fn server(sources: &mut Sources, default: ServerLimits) -> Result<ServerLimits, String> {
     let limits = ServerLimits {
         connections: sources.positive("server.max-connections", default.connections)?,
         requests: sources.positive("server.max-requests", default.requests)?,
@@ -404,8 +409,7 @@ fn server(sources: &mut Sources) -> Result<ServerLimits, String> {
     Ok(limits)
 }
 
-fn limits(sources: &mut Sources) -> Result<RequestLimits, String> {
-    let default = RequestLimits::default();
+fn limits(sources: &mut Sources, default: RequestLimits) -> Result<RequestLimits, String> {
     let limits = RequestLimits {
         key_bytes: sources.positive("limits.key-bytes", default.key_bytes)?,
         value_bytes: sources.positive("limits.value-bytes", default.value_bytes)?,
@@ -436,8 +440,9 @@ fn limits(sources: &mut Sources) -> Result<RequestLimits, String> {
     if !(least..=most).contains(&limits.request_bytes) {
         return Err(format!("limits: request-bytes must be between {least} and {most}"));
     }
-    if limits.node_request_bytes < 2 * limits.request_bytes {
-        let least = 2 * limits.request_bytes;
+    // A keyspace gets half of it. A small machine has no room for that.
+    let least = default.node_request_bytes.min(2 * limits.request_bytes);
+    if limits.node_request_bytes < least {
         return Err(format!("limits: node-request-bytes must be at least {least}"));
     }
     // The defaults are the plugin ABI's maximums.

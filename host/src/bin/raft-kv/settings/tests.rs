@@ -53,6 +53,22 @@ fn tables_are_set_by_variables_too() {
 }
 
 #[test]
+fn bounds_follow_the_memory_unless_they_are_set() {
+    for (memory, mebibytes) in [("256MiB", 21), ("1GiB", 72), ("4GiB", 146), ("8GiB", 256)] {
+        let variables = [("RAFT_KV_SERVER_MEMORY_BYTES", memory)];
+        let first = load("", &variables, "[limits]\nanswer-bytes = \"300MiB\"").unwrap();
+        let requests = first.node.limits.requests;
+        assert_eq!(requests.node_request_bytes, mebibytes << 20, "{memory}");
+        assert_eq!(first.node.raft.proposal_budget_bytes, mebibytes << 20, "{memory}");
+        assert_eq!(requests.answer_bytes, 300 << 20);
+        // Nodes compare these.
+        assert_eq!((requests.value_bytes, requests.request_bytes), (8 << 20, 64 << 20));
+        let second = load("", &[], &first.report).unwrap();
+        assert_eq!(assignments(&second.report), assignments(&first.report));
+    }
+}
+
+#[test]
 fn a_user_has_the_default_limits_but_for_those_of_its_own() {
     let file = "[caller-limits]\nstreams = 8\nconnections = 4\n[user-limits.\"a.b\"]\nstreams = 0";
     let first = load("", &[], file).unwrap();
