@@ -13,8 +13,9 @@ use crate::{
 
 /// Enters a shard's newest record among those of the others; each slot keeps one owner at most.
 pub(crate) fn enter(shards: &mut Table<GroupId, ShardDescriptor>, record: ShardDescriptor) {
-    // Most records change replicas only. Slots that the shard owns already have no other owner.
-    if shards.get(&record.group).is_some_and(|known| known.slots == record.slots) {
+    // Most records gain no slots. Those that the shard owns already have no other owner.
+    let has_all = |known: &ShardDescriptor| without(&record.slots, &known.slots).is_empty();
+    if shards.get(&record.group).is_some_and(has_all) {
         return shards.insert(record.group, record);
     }
     let mut slots = record.slots.clone();

@@ -416,7 +416,16 @@ impl MetaState {
 
     /// The user shards whose only voter is on this node.
     pub fn only_on(&self, node: NodeId) -> impl Iterator<Item = &ShardDescriptor> {
-        self.user_shards().filter(move |shard| shard.membership.voters.values().eq([&node]))
+        self.user_shards().filter(move |shard| is_only_on(shard, node))
+    }
+
+    /// Whether [`MetaState::only_on`] has other groups than in an earlier state.
+    pub fn has_others_only_on(&self, node: NodeId, before: &MetaState) -> bool {
+        let is_alone = |state: &MetaState, group: &GroupId| {
+            *group != META_GROUP && state.shards.get(group).is_some_and(|it| is_only_on(it, node))
+        };
+        let changed = self.shards.changed_since(&before.shards);
+        changed.iter().any(|group| is_alone(self, group) != is_alone(before, group))
     }
 
     /// A shard by its name.
@@ -486,6 +495,10 @@ impl MetaState {
         }
         counts
     }
+}
+
+fn is_only_on(shard: &ShardDescriptor, node: NodeId) -> bool {
+    shard.membership.voters.values().eq([&node])
 }
 
 /// Forgets the operations that ended first, if there are many, and returns them.

@@ -1,24 +1,22 @@
 //! An ordered map whose copies share their rows.
 //!
-//! A clone costs one pointer. The first change of a clone copies the pointers to all rows, and only
-//! the rows that it touches.
+//! A clone costs one pointer. The first change of a clone copies a pointer for each chunk of rows, the chunk
+//! that it touches, and that row. A comparison of two copies skips the chunks that they share.
 
-use std::{
-    collections::{BTreeMap, btree_map},
-    iter::Map,
-    ops::Index,
-    sync::Arc,
-};
+mod chunks;
+
+use std::{collections::BTreeMap, iter::Map, ops::Index, sync::Arc};
 
 use super::{AccessChange, Grants, Users, findings::Findings};
+use chunks::{Chunks, Row, Rows};
 
-// Named, because an opaque iterator would keep its table borrowed to the end of its scope.
-type Values<'a, K, V> = Map<btree_map::Values<'a, K, Arc<V>>, fn(&'a Arc<V>) -> &'a V>;
+/// One part of each row.
+type Parts<'a, K, V, T> = Map<Rows<'a, K, V>, fn(&'a Row<K, V>) -> &'a T>;
 
 /// Rows by their keys, with the methods of a [`BTreeMap`]. See the module.
 #[derive(Clone, Debug)]
 pub struct Table<K, V> {
-    rows: Arc<BTreeMap<K, Arc<V>>>,
+    rows: Chunks<K, V>,
     /// Empty except in the table of keyspaces. They lie here because programs construct `MetaState` and
     /// its rows field by field, so those can gain none.
     pub(super) grants: Grants,
@@ -34,17 +32,12 @@ pub struct Table<K, V> {
 impl<K: Ord + Clone, V: Clone> Table<K, V> {
     /// The row with a key.
     pub fn get(&self, key: &K) -> Option<&V> {
-        self.rows.get(key).map(Arc::as_ref)
+        self.rows.get(key)
     }
 
     /// Whether there is a row with a key.
     pub fn contains_key(&self, key: &K) -> bool {
-        self.rows.contains_key(key)
-    }
-
-    /// Whether another table has the very same row under a key: a quick proof that it is unchanged.
-    pub fn shares_row(&self, other: &Self, key: &K) -> bool {
-        self.rows.get(key).zip(other.rows.get(key)).is_some_and(|(a, b)| Arc::ptr_eq(a, b))
+        self.rows.get(key).is_some()
     }
 
     /// The number of rows.
@@ -58,34 +51,33 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
     }
 
     /// The keys, in order.
-    pub fn keys(&self) -> btree_map::Keys<'_, K, Arc<V>> {
-        self.rows.keys()
+    pub fn keys<'a>(&'a self) -> Parts<'a, K, V, K> {
+        let key: fn(&'a Row<K, V>) -> &'a K = |row| &row.0;
+        self.rows.iter().map(key)
     }
 
     /// The rows, in the order of their keys.
-    pub fn values(&self) -> Values<'_, K, V> {
-        self.rows.values().map(Arc::as_ref)
+    pub fn values<'a>(&'a self) -> Parts<'a, K, V, V> {
+        let value: fn(&'a Row<K, V>) -> &'a V = |row| row.1.as_ref();
+        self.rows.iter().map(value)
     }
 
     /// The row with a key, which is no longer shared afterwards.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
-        Arc::make_mut(&mut self.rows).get_mut(key).map(Arc::make_mut)
+        self.rows.get_mut(key).map(Arc::make_mut)
     }
 
     /// The rows that pass a test. The others stay shared.
     pub(crate) fn values_mut_where(
         &mut self,
-        is_meant: impl Fn(&V) -> bool,
+        is_meant: impl Fn(&V) -> bool + Copy,
     ) -> impl Iterator<Item = &mut V> {
-        Arc::make_mut(&mut self.rows)
-            .values_mut()
-            .filter(move |row| is_meant(row))
-            .map(Arc::make_mut)
+        self.rows.rows_mut_where(is_meant).map(Arc::make_mut)
     }
 
     /// Adds or replaces a row.
     pub fn insert(&mut self, key: K, row: V) {
-        Arc::make_mut(&mut self.rows).insert(key, Arc::new(row));
+        self.rows.insert(key, Arc::new(row));
     }
 
     /// Adds a row with its user's name, unless that is empty.
@@ -103,7 +95,7 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
     /// Adds or replaces the rows that another table has.
     pub(super) fn insert_all(&mut self, other: &Self) {
         for (key, row) in other.rows.iter() {
-            Arc::make_mut(&mut self.rows).insert(key.clone(), Arc::clone(row));
+            self.rows.insert(key.clone(), Arc::clone(row));
         }
         for (key, user) in other.users.iter() {
             Arc::make_mut(&mut self.users).insert(key.clone(), user.clone());
@@ -113,23 +105,33 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
     /// Removes the row with a key, and returns it.
     pub fn remove(&mut self, key: &K) -> Option<Arc<V>> {
         Arc::make_mut(&mut self.users).remove(key);
-        if self.contains_key(key) { Arc::make_mut(&mut self.rows).remove(key) } else { None }
+        self.rows.remove(key)
     }
 
     /// Removes the rows that fail a test, which sees them in order.
     pub fn retain(&mut self, mut keeps: impl FnMut(&K, &V) -> bool) {
-        Arc::make_mut(&mut self.rows).retain(|key, row| keeps(key, row));
-        Arc::make_mut(&mut self.users).retain(|key, _| self.rows.contains_key(key));
+        let failed = self.rows.iter().filter(|row| !keeps(&row.0, &row.1));
+        for key in Vec::from_iter(failed.map(|row| row.0.clone())) {
+            self.remove(&key);
+        }
     }
 
-    /// Calls `changed` with each row that differs from `before`, and with none for a removed one.
-    pub(super) fn diff(&self, before: &Self, mut changed: impl FnMut(&K, Option<&V>))
+    /// The keys of the rows that were added, changed or removed since `before`, in order.
+    pub fn changed_since(&self, before: &Self) -> Vec<K>
     where
         V: PartialEq,
     {
-        if !Arc::ptr_eq(&self.rows, &before.rows) {
-            diff(&before.rows, &self.rows, is_same, |key, row| changed(key, row.map(Arc::as_ref)));
-        }
+        let mut keys = Vec::new();
+        self.diff(before, |key, _| keys.push(key.clone()));
+        keys
+    }
+}
+
+impl<K: Ord, V: PartialEq> Table<K, V> {
+    /// Calls `changed` with each row that differs from `before`, and with none for a removed one.
+    pub(super) fn diff(&self, before: &Self, mut changed: impl FnMut(&K, Option<&V>)) {
+        let (old, new) = (before.rows.beside(&self.rows), self.rows.beside(&before.rows));
+        diff_sorted(old, new, is_same, |key, row| changed(key, row.map(Arc::as_ref)));
     }
 }
 
@@ -142,9 +144,18 @@ pub(super) fn diff<K: Ord, V>(
     before: &BTreeMap<K, V>,
     after: &BTreeMap<K, V>,
     is_same: impl Fn(&V, &V) -> bool,
+    changed: impl FnMut(&K, Option<&V>),
+) {
+    diff_sorted(before.iter(), after.iter(), is_same, changed);
+}
+
+fn diff_sorted<'a, K: Ord + 'a, V: 'a>(
+    before: impl Iterator<Item = (&'a K, &'a V)>,
+    after: impl Iterator<Item = (&'a K, &'a V)>,
+    is_same: impl Fn(&V, &V) -> bool,
     mut changed: impl FnMut(&K, Option<&V>),
 ) {
-    let mut before = before.iter().peekable();
+    let mut before = before.peekable();
     for (key, row) in after {
         while let Some((removed, _)) = before.next_if(|(old, _)| *old < key) {
             changed(removed, None);
@@ -159,7 +170,7 @@ pub(super) fn diff<K: Ord, V>(
 impl<K, V> Default for Table<K, V> {
     fn default() -> Self {
         Table {
-            rows: Arc::default(),
+            rows: Chunks::default(),
             grants: Grants::default(),
             cluster_users: Users::default(),
             access_change: AccessChange::default(),
@@ -169,12 +180,10 @@ impl<K, V> Default for Table<K, V> {
     }
 }
 
-impl<K: PartialEq, V: PartialEq> PartialEq for Table<K, V> {
+impl<K: Ord, V: PartialEq> PartialEq for Table<K, V> {
     fn eq(&self, other: &Self) -> bool {
-        let mut pairs = self.rows.iter().zip(other.rows.iter());
-        let has_same_rows = Arc::ptr_eq(&self.rows, &other.rows)
-            || (self.rows.len() == other.rows.len()
-                && pairs.all(|(a, b)| a.0 == b.0 && is_same(a.1, b.1)));
+        let mut has_same_rows = true;
+        self.diff(other, |_, _| has_same_rows = false);
         has_same_rows
             && self.grants == other.grants
             && self.cluster_users == other.cluster_users
@@ -188,18 +197,19 @@ impl<K: Ord, V> Index<&K> for Table<K, V> {
     type Output = V;
 
     fn index(&self, key: &K) -> &V {
-        &self.rows[key]
+        self.rows.get(key).expect("the table has a row with this key")
     }
 }
 
-impl<K: Ord, V> FromIterator<(K, V)> for Table<K, V> {
+impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for Table<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(rows: I) -> Self {
-        let rows = rows.into_iter().map(|(key, row)| (key, Arc::new(row))).collect();
-        Table { rows: Arc::new(rows), ..Table::default() }
+        let mut table = Self::default();
+        table.extend(rows);
+        table
     }
 }
 
-impl<K: Ord, V, const N: usize> From<[(K, V); N]> for Table<K, V> {
+impl<K: Ord + Clone, V: Clone, const N: usize> From<[(K, V); N]> for Table<K, V> {
     fn from(rows: [(K, V); N]) -> Self {
         rows.into_iter().collect()
     }

@@ -108,6 +108,52 @@ fn rows_and_deltas_give_the_state_after_any_commands() {
     assert_eq!((&kinds_put, &kinds_removed), (&all, &all), "the commands miss a kind of row");
 }
 
+#[test]
+fn a_table_and_its_changes_since_any_copy_are_those_of_a_plain_map() {
+    for seed in 0..4 {
+        let mut dice = Dice { seed, throws: 0 };
+        let (mut table, mut map) = (Table::<u64, u64>::default(), BTreeMap::<u64, u64>::new());
+        let mut copies = vec![(table.clone(), map.clone())];
+        for round in 0..200 {
+            for _ in 0..=dice.below(20) {
+                let (key, value) = (dice.below(1000), dice.below(3));
+                match dice.below(200) {
+                    0 => {
+                        let keeps = |other: &u64| other.abs_diff(key) > 150;
+                        table.retain(|other, _| keeps(other));
+                        map.retain(|other, _| keeps(other));
+                    }
+                    1 => {
+                        table.values_mut_where(|row| *row > 2).for_each(|row| *row = value);
+                        map.values_mut().filter(|row| **row > 2).for_each(|row| *row = value);
+                    }
+                    2..30 => assert_eq!(table.remove(&key).map(|row| *row), map.remove(&key)),
+                    30..50 => {
+                        for row in table.get_mut(&key).into_iter().chain(map.get_mut(&key)) {
+                            *row += 1;
+                        }
+                    }
+                    _ => {
+                        table.insert(key, value);
+                        map.insert(key, value);
+                    }
+                }
+                assert_eq!(table.get(&key), map.get(&key), "seed {seed}, round {round}");
+            }
+            assert_eq!((table.len(), table.is_empty()), (map.len(), map.is_empty()));
+            assert!(table.keys().eq(map.keys()) && table.values().rev().eq(map.values().rev()));
+            let age = dice.below(copies.len().min(8) as u64) as usize;
+            let (old_table, old_map) = &copies[copies.len() - 1 - age];
+            assert!(old_table.values().eq(old_map.values()), "seed {seed}: a copy has changed");
+            let changed = Vec::from_iter((0..1000).filter(|key| old_map.get(key) != map.get(key)));
+            assert_eq!(table.changed_since(old_table), changed, "seed {seed}, round {round}");
+            assert_eq!(table == *old_table, changed.is_empty());
+            copies.push((table.clone(), map.clone()));
+        }
+        assert_eq!(table, Table::from_iter(map), "seed {seed}: the division into chunks counts");
+    }
+}
+
 fn read_back(rows: &BTreeMap<Vec<u8>, Vec<u8>>) -> Result<MetaState, String> {
     MetaState::decode(&rows.values().flatten().copied().collect::<Vec<u8>>())
 }
