@@ -123,6 +123,7 @@ pub use query::{Freshness, Query, QueryError, QueryReplies, QueryReply, ShardRea
 pub use query::{RowBlock, RowKind, ShardRows};
 pub use query_storage::MAX_SCAN_TIME;
 pub use raft_kv_topology::{Refusal, ShardChange};
+pub use replicas::ReplicaChanges;
 use replicas::Replicas;
 use sessions::Sessions;
 pub use sessions::{
@@ -542,6 +543,11 @@ impl Machine {
         self.replicas.subscribe()
     }
 
+    /// Begins to note which replicas change.
+    pub fn replica_changes(&self) -> ReplicaChanges {
+        ReplicaChanges::new(&self.replicas)
+    }
+
     /// Subscribes to the meta state, which is `None` unless this node has a meta replica.
     pub fn meta(&self) -> watch::Receiver<Option<Arc<MetaState>>> {
         self.meta.subscribe()
@@ -561,6 +567,11 @@ impl Machine {
     /// All replicas, in the order of their groups.
     pub fn replicas(&self) -> Vec<Arc<Shard>> {
         self.replicas.all()
+    }
+
+    /// The replicas whose records pass a test, in the order of their groups. The test must not use the machine.
+    pub fn replicas_where(&self, is_meant: impl Fn(&ShardRecord) -> bool) -> Vec<Arc<Shard>> {
+        self.replicas.matching(|shard| is_meant(&shard.record))
     }
 
     /// All replicas except meta's, ordered by group.

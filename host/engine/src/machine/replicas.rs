@@ -6,19 +6,20 @@
 //! This is the copy in memory: callers write the records and tombstones to the database.
 
 use std::{
-    collections::BTreeMap,
-    sync::{Arc, atomic::Ordering},
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Weak, atomic::Ordering},
 };
 
-use parking_lot::{RwLock, RwLockWriteGuard};
+use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use raft_kv_storage::{ShardDescriptor, ShardRecord, SlotRange, Storage, StorageError};
-use raft_kv_topology::{Installed, gets_back, install, unowned};
+use raft_kv_topology::{Installed, gets_back, install, overlap, unowned};
 use raft_lite::{GroupId, ReplicaId};
 use tokio::sync::watch;
 
 use super::Shard;
 
 type ShardMap = BTreeMap<GroupId, Arc<Shard>>;
+type ChangedGroups = Mutex<BTreeSet<GroupId>>;
 
 /// Invariants:
 /// - A shard that has left the map is outdated.
@@ -30,6 +31,33 @@ pub(super) struct Replicas {
     tombstones: RwLock<BTreeMap<GroupId, ReplicaId>>,
     /// Counts record changes, for subscribers.
     changes: watch::Sender<u64>,
+    /// One for each [`ReplicaChanges`]. Lock order: after `shards`.
+    followers: Mutex<Vec<Weak<ChangedGroups>>>,
+}
+
+/// Lets a task follow this node's replicas without a walk over all of them.
+/// [`Machine::changes`](super::Machine::changes) tells it when to look.
+pub struct ReplicaChanges {
+    replicas: Arc<Replicas>,
+    groups: Arc<ChangedGroups>,
+}
+
+impl ReplicaChanges {
+    pub(super) fn new(replicas: &Arc<Replicas>) -> Self {
+        let shards = replicas.shards.read();
+        let groups: Arc<ChangedGroups> = Arc::new(Mutex::new(shards.keys().copied().collect()));
+        replicas.followers.lock().push(Arc::downgrade(&groups));
+        ReplicaChanges { replicas: Arc::clone(replicas), groups }
+    }
+
+    /// The replicas that have come or changed since the last call, and those of `others`. The first call gives all.
+    /// They are of one moment, and in the order of their groups. A replica that was removed is left out.
+    pub fn take(&self, others: impl IntoIterator<Item = GroupId>) -> Vec<Arc<Shard>> {
+        let shards = self.replicas.shards.read();
+        let mut groups = std::mem::take(&mut *self.groups.lock());
+        groups.extend(others);
+        groups.iter().filter_map(|group| shards.get(group).cloned()).collect()
+    }
 }
 
 impl Replicas {
@@ -38,6 +66,7 @@ impl Replicas {
             shards: RwLock::default(),
             tombstones: RwLock::new(tombstones),
             changes: watch::Sender::default(),
+            followers: Mutex::default(),
         }
     }
 
@@ -70,7 +99,10 @@ impl Replicas {
 
     /// Those of these slots that no replica here owns.
     pub(super) fn unowned(&self, slots: &[SlotRange]) -> Vec<SlotRange> {
-        let replicas = self.all();
+        if slots.is_empty() {
+            return Vec::new();
+        }
+        let replicas = self.matching(|shard| overlap(&shard.record.slots, slots));
         let records = replicas.iter().map(|shard| &shard.record);
         unowned(slots.iter().copied(), records)
     }
@@ -139,6 +171,11 @@ impl Replicas {
         for shard in put {
             let group = shard.record.group;
             outdate(shards.insert(group, Arc::new(shard)));
+            self.followers.lock().retain(|follower| {
+                let Some(groups) = follower.upgrade() else { return false };
+                groups.lock().insert(group);
+                true
+            });
         }
         for (group, _) in buried {
             outdate(shards.remove(group));

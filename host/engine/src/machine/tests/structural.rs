@@ -48,6 +48,21 @@ impl Fixture {
 }
 
 #[test]
+fn each_follower_gets_all_replicas_first_and_then_only_those_that_have_changed() {
+    let fixture = fixture();
+    let groups = |shards: Vec<Arc<Shard>>| Vec::from_iter(shards.iter().map(|it| it.record.group));
+    let (one, other) = (fixture.machine.replica_changes(), fixture.machine.replica_changes());
+    assert_eq!(groups(one.take([])), [GROUP]);
+    fixture.apply(vec![entry(6, 7, vec![put(1, "a", "1")])]);
+    assert!(one.take([]).is_empty());
+    fixture.split();
+    for follower in [&one, &other] {
+        assert_eq!(groups(follower.take([])), [GROUP, CHILD]);
+        assert_eq!(groups(follower.take([CHILD, GroupId(9)])), [CHILD]);
+    }
+}
+
+#[test]
 fn a_split_hands_slots_over_with_what_is_in_them_and_is_on_disk_then() {
     let fixture = fixture();
     fixture.apply(vec![entry(6, 7, vec![put(1, "a", "1"), put(9, "b", "2")])]);
