@@ -23,7 +23,7 @@ use std::{
 use parking_lot::Mutex;
 use raft_kv_engine::{Freshness, Machine, QueryError, ShardReader};
 use raft_kv_storage::Slot;
-use raft_kv_topology::mail::Letter;
+use raft_kv_topology::{mail::Letter, meta::META_GROUP};
 use raft_lite::{GroupId, MultiRaft};
 use tokio::{
     sync::Semaphore,
@@ -146,9 +146,13 @@ impl Couriers {
         LazyLock::force(&proposing::COUNTERS);
         let Couriers { machine, desks, .. } = &*self;
         let (mut changes, mut tasks) = (machine.changes(), JoinSet::new());
+        let (changed, mut vacated) = (machine.replica_changes(), None::<GroupId>);
         loop {
-            for shard in machine.shards() {
-                if let Entry::Vacant(vacant) = desks.lock().entry(shard.record().group) {
+            for shard in changed.take(vacated.take()) {
+                let group = shard.record().group;
+                if group != META_GROUP
+                    && let Entry::Vacant(vacant) = desks.lock().entry(group)
+                {
                     let desk = Arc::clone(vacant.insert(Arc::new(Desk::of(shard.record()))));
                     tasks.spawn(Courier { node: Arc::clone(&self), desk }.run());
                 }
@@ -156,7 +160,10 @@ impl Couriers {
             tokio::select! {
                 _ = changes.changed() => {}
                 Some(ended) = tasks.join_next() => match joined(ended) {
-                    Some(group) => drop(desks.lock().remove(&group)),
+                    Some(group) => {
+                        desks.lock().remove(&group);
+                        vacated = Some(group);
+                    }
                     None => return,
                 },
             }

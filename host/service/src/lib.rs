@@ -55,6 +55,7 @@ mod retry;
 mod router;
 mod routing;
 mod transactions;
+mod unsettled;
 mod user_feed;
 mod view;
 mod waiting;

@@ -14,7 +14,7 @@ mod plugin;
 mod watch;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
@@ -71,10 +71,12 @@ impl Metrics {
         self.operations.shard(name, plugin)
     }
 
-    /// Removes the series of all other shards.
-    pub fn keep_shards(&self, names: &BTreeSet<&str>) {
-        self.operations.keep_shards(names);
-        self.fenced.lock().retain(|name, _| names.contains(name.as_str()));
+    /// Removes the series of these shards.
+    pub fn forget_shards(&self, names: &[&str]) {
+        for name in names {
+            self.operations.forget_shard(name);
+            self.fenced.lock().remove(*name);
+        }
     }
 
     /// Counts an operation that failed before it reached a shard.

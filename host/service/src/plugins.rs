@@ -197,8 +197,10 @@ impl PluginKeeper {
                     continue;
                 }
             }
+            let news =
+                async { copies.wait_for(|later| self.has_news(&copy, later)).await.map(drop) };
             tokio::select! {
-                changed = copies.changed() => if changed.is_err() { return },
+                changed = news => if changed.is_err() { return },
                 () = self.machine.plugins().until_lacking() => {}
                 () = next_beat(INTERVAL) => {}
             }

@@ -1,9 +1,10 @@
 //! Routing: owns the routing table, which says where a key lives and which node may lead there.
 //!
 //! The table is made of the node's copy of the cluster's state and of the records of its
-//! own replicas, which are often newer. It is rebuilt when a shard or a keyspace changes, or a shard's module is loaded;
+//! own replicas, which are often newer. It is replaced when a shard or a keyspace changes, or a shard's module is loaded;
 //! requests keep the one they began with.
 
+mod changes;
 mod closed;
 mod fronts;
 mod keyspaces;
@@ -28,11 +29,11 @@ use raft_kv_sandbox::Protocol;
 use raft_kv_storage::{PluginId, ShardDescriptor, Slot, SlotRange};
 use raft_kv_topology::{
     KeyspaceId,
-    meta::{META_GROUP, META_NAME, Table},
+    meta::{KeyspaceEntry, META_GROUP, META_NAME, Table},
 };
 use raft_lite::{Epoch, GroupId, MultiRaft, NodeId, RequestError};
 
-use super::{LocalNode, NodeInfo, ServiceError, meta_watch::MetaWatch};
+use super::{LocalNode, NodeInfo, ServiceError, meta_watch::MetaWatch, unsettled::Unsettled};
 use crate::metrics::{Metrics, OperationKind, ShardMetrics};
 use keyspaces::Keyspaces;
 use lines::Lines;
@@ -53,8 +54,8 @@ pub struct RoutingTable {
     by_keyspace: Vec<(KeyspaceId, usize)>,
     meta: Option<Arc<ShardRoute>>,
     keyspaces: Arc<Keyspaces>,
-    /// Whether every shard runs the key-value store.
-    is_all_kv: bool,
+    /// The number of shards that do not run the key-value store.
+    other_plugins: usize,
 }
 
 /// A shard's entry in the routing table.
@@ -132,9 +133,10 @@ pub struct Routing {
 }
 
 /// The inputs that the routes were built from.
-#[derive(Default)]
 struct Sources {
+    unsettled: Unsettled,
     records: Table<GroupId, ShardDescriptor>,
+    keyspaces: Table<KeyspaceId, KeyspaceEntry>,
     /// The shards' plugins, and whether each was loaded.
     loaded: BTreeMap<PluginId, bool>,
     /// `default` is closed on this node until a restore has filled one of its shards.
@@ -151,7 +153,13 @@ impl Routing {
             metrics: Arc::clone(&node.metrics),
             info: node.info.clone(),
             table: RwLock::new(Arc::new(RoutingTable::empty(node.info.slots))),
-            sources: Mutex::default(),
+            sources: Mutex::new(Sources {
+                unsettled: Unsettled::new(&node.machine),
+                records: Table::default(),
+                keyspaces: Table::default(),
+                loaded: BTreeMap::new(),
+                awaits_restore: false,
+            }),
             avoided: RwLock::default(),
             meta,
         };
@@ -161,7 +169,7 @@ impl Routing {
 
     /// Keeps this node's clients out of `default`, unless or until a backup was restored into it.
     pub fn await_restore(&self) {
-        *self.sources.lock() = Sources { awaits_restore: true, ..Sources::default() };
+        self.sources.lock().awaits_restore = true;
         self.update_table();
     }
 
@@ -234,37 +242,41 @@ impl Routing {
     pub(super) fn update_table(&self) {
         let mut sources = self.sources.lock();
         let copy = self.meta.copy().clone();
-        let replicas = self.machine.replicas();
+        let replicas = sources.unsettled.replicas(&copy);
         let records = copy.shards_seen_with(replicas.iter().map(|shard| shard.record()));
         let before = self.table();
-        let is_as_it_was =
-            |(id, was_loaded): (&PluginId, &bool)| self.machine.plugin(id).is_some() == *was_loaded;
-        let keyspaces = before.keyspaces.after(&copy);
-        if keyspaces.is_none()
-            && records == sources.records
-            && sources.loaded.iter().all(is_as_it_was)
-        {
-            before.version.store(copy.version, Ordering::Relaxed);
-            sources.records = records;
-            return;
-        }
-        let mut modules = BTreeMap::new();
-        for record in records.values() {
-            modules.entry(record.plugin).or_insert_with(|| self.machine.plugin(&record.plugin));
-        }
+        let changed_keyspaces = copy.keyspaces.changed_since(&sources.keyspaces);
+        let mut stale = BTreeSet::from_iter(records.changed_since(&sources.records));
         let awaits_restore =
             sources.awaits_restore && !records.values().any(closed::is_restored_default);
+        let awaited = sources.awaits_restore.then_some(KeyspaceId::DEFAULT);
+        for id in changed_keyspaces.iter().copied().chain(awaited) {
+            let has_turned = |route: &&Arc<ShardRoute>| {
+                let record = records.get(&route.group);
+                record.is_none_or(|it| {
+                    closed::is_closed(it, &copy, awaits_restore) != route.is_restoring
+                })
+            };
+            stale.extend(before.shards_of(id).filter(has_turned).map(|route| route.group));
+        }
+        // Each module is looked up once, so that all its routes agree with `loaded`.
+        let mut modules = BTreeMap::new();
+        for (id, was_loaded) in &sources.loaded {
+            let module = self.machine.plugin(id);
+            if module.is_some() == *was_loaded {
+                modules.insert(*id, module);
+            } else {
+                let routes = before.shards.iter().chain(&before.meta);
+                stale.extend(routes.filter(|route| route.module == *id).map(|route| route.group));
+            }
+        }
+        for record in stale.iter().filter_map(|group| records.get(group)) {
+            modules.entry(record.plugin).or_insert_with(|| self.machine.plugin(&record.plugin));
+        }
         let route = |record: &ShardDescriptor| {
             let is_restoring = closed::is_closed(record, &copy, awaits_restore);
             let known = before.group(record.group);
             let module = &modules[&record.plugin];
-            if let Some(known) = known
-                && known.is_restoring == is_restoring
-                && records.shares_row(&sources.records, &record.group)
-                && sources.loaded.get(&record.plugin) == Some(&module.is_some())
-            {
-                return Arc::clone(known);
-            }
             let info = module.as_ref().map(|module| module.info());
             let plugin: Arc<str> = info.map_or("", |info| info.manifest.name.as_str()).into();
             let takes_key = info.is_some_and(|info| info.takes_key);
@@ -304,15 +316,23 @@ impl Routing {
                 plugin,
             })
         };
-        let meta = records.get(&META_GROUP).map(route);
-        let of_users = records.values().filter(|record| record.group != META_GROUP);
-        let shards: Vec<Arc<ShardRoute>> = of_users.map(route).collect();
-        self.metrics.keep_shards(&shards.iter().map(|route| &*route.name).collect());
-        let keyspaces = keyspaces.map_or_else(|| Arc::clone(&before.keyspaces), Arc::new);
-        let table = RoutingTable::new(copy.version, keyspaces, shards, meta);
-        *self.table.write() = Arc::new(table);
-        let loaded = modules.iter().map(|(id, module)| (*id, module.is_some())).collect();
-        *sources = Sources { records, loaded, awaits_restore };
+        if stale.is_empty() && changed_keyspaces.is_empty() {
+            before.version.store(copy.version, Ordering::Relaxed);
+        } else {
+            let routes = stale.iter().map(|group| (*group, records.get(group).map(route)));
+            let keyspaces = match changed_keyspaces.is_empty() {
+                true => Arc::clone(&before.keyspaces),
+                false => Arc::new(before.keyspaces.after(&copy, &changed_keyspaces)),
+            };
+            let table = before.after(copy.version, keyspaces, routes.collect());
+            self.metrics.forget_shards(&before.names_gone_in(&table, &stale));
+            // Meta has no series.
+            self.metrics.forget_shards(&[META_NAME]);
+            *self.table.write() = Arc::new(table);
+        }
+        sources.loaded = modules.iter().map(|(id, module)| (*id, module.is_some())).collect();
+        (sources.records, sources.keyspaces) = (records, copy.keyspaces.clone());
+        sources.awaits_restore = awaits_restore;
     }
 }
 
@@ -363,35 +383,14 @@ impl ShardRoute {
 impl RoutingTable {
     /// A table that knows of no shards.
     pub fn empty(slots: u32) -> Self {
-        Self::new(0, Arc::new(Keyspaces::new(slots)), Vec::new(), None)
-    }
-
-    fn new(
-        version: u64,
-        keyspaces: Arc<Keyspaces>,
-        shards: Vec<Arc<ShardRoute>>,
-        meta: Option<Arc<ShardRoute>>,
-    ) -> Self {
-        let ends = shards.iter().flat_map(|route| route.slots.iter()).map(|range| range.end.0);
-        let mut by_slot = vec![None; ends.max().unwrap_or(0) as usize];
-        for (place, route) in (0..).zip(&shards) {
-            for slot in route.slots.iter().flat_map(|range| range.slots()) {
-                if let Some(owner) = by_slot.get_mut(slot.0 as usize) {
-                    *owner = Some(place);
-                }
-            }
-        }
-        let mut by_keyspace: Vec<_> = shards.iter().map(|route| route.keyspace).zip(0..).collect();
-        by_keyspace.sort();
-        let is_all_kv = shards.iter().all(|route| route.check_is_kv().is_ok());
         RoutingTable {
-            is_all_kv,
-            version: AtomicU64::new(version),
-            by_slot,
-            by_keyspace,
-            shards,
-            meta,
-            keyspaces,
+            version: AtomicU64::new(0),
+            by_slot: Vec::new(),
+            shards: Vec::new(),
+            by_keyspace: Vec::new(),
+            meta: None,
+            keyspaces: Arc::new(Keyspaces::new(slots)),
+            other_plugins: 0,
         }
     }
 
@@ -420,7 +419,7 @@ impl RoutingTable {
     }
 
     /// The shards of one keyspace, in the order of their groups.
-    fn shards_of(&self, id: KeyspaceId) -> impl Iterator<Item = &Arc<ShardRoute>> {
+    pub(crate) fn shards_of(&self, id: KeyspaceId) -> impl Iterator<Item = &Arc<ShardRoute>> {
         let first = self.by_keyspace.partition_point(|(keyspace, _)| *keyspace < id);
         let own = self.by_keyspace[first..].iter().take_while(move |(keyspace, _)| *keyspace == id);
         own.map(|(_, index)| &self.shards[*index])
@@ -466,7 +465,9 @@ impl RoutingTable {
         operation: OperationKind,
     ) -> Result<&Arc<ShardRoute>, ServiceError> {
         let route = self.owner(id, slot)?;
-        if !self.is_all_kv && !matches!(operation, OperationKind::Apply | OperationKind::Query) {
+        if self.other_plugins > 0
+            && !matches!(operation, OperationKind::Apply | OperationKind::Query)
+        {
             route.check_is_kv()?;
         }
         Ok(route)
@@ -512,8 +513,13 @@ mod tests {
 
     const ID: KeyspaceId = KeyspaceId::DEFAULT;
 
+    fn table_of(routes: impl IntoIterator<Item = ShardRoute>) -> RoutingTable {
+        let changes = routes.into_iter().map(|route| (route.group, Some(Arc::new(route))));
+        RoutingTable::empty(1).after(1, Arc::new(Keyspaces::new(1)), changes.collect())
+    }
+
     /// A table whose only slot belongs to a shard with this plugin.
-    fn table(plugin: &str) -> RoutingTable {
+    pub(super) fn table(plugin: &str) -> RoutingTable {
         let route = ShardRoute {
             group: GroupId(1),
             keyspace: ID,
@@ -540,16 +546,18 @@ mod tests {
             locked_elsewhere: Arc::default(),
             read_below: Arc::default(),
         };
-        RoutingTable::new(1, Arc::new(Keyspaces::new(1)), vec![Arc::new(route)], None)
+        table_of([route])
     }
 
     #[test]
     fn the_shards_of_a_keyspace_are_found_among_those_of_others() {
         let model = ShardRoute::clone(&table(KV_PLUGIN).shards[0]);
         let shards = (1..).map(GroupId).zip([3, 0, 3, 1, 0].map(KeyspaceId));
-        let shards = shards
-            .map(|(group, keyspace)| Arc::new(ShardRoute { group, keyspace, ..model.clone() }));
-        let table = RoutingTable::new(1, Arc::new(Keyspaces::new(1)), shards.collect(), None);
+        let table = table_of(shards.map(|(group, keyspace)| ShardRoute {
+            group,
+            keyspace,
+            ..model.clone()
+        }));
         let groups =
             |id| Vec::from_iter(table.shards_of(KeyspaceId(id)).map(|route| route.group.0));
         assert_eq!([0, 1, 2, 3, 4].map(groups), [vec![2, 5], vec![4], vec![], vec![1, 3], vec![]]);

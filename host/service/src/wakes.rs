@@ -13,7 +13,7 @@ mod shard;
 use std::{collections::BTreeSet, panic::resume_unwind, sync::Arc};
 
 use raft_kv_engine::Machine;
-use raft_lite::MultiRaft;
+use raft_lite::{GroupId, MultiRaft};
 use tokio::task::{JoinError, JoinSet};
 
 use super::{LocalNode, Routing};
@@ -48,8 +48,9 @@ impl WakeScheduler {
     pub async fn run(self: Arc<Self>) {
         let mut changes = self.machine.changes();
         let (mut tasks, mut served) = (JoinSet::new(), BTreeSet::new());
+        let (changed, mut vacated) = (self.machine.replica_changes(), None::<GroupId>);
         loop {
-            for shard in self.machine.shards() {
+            for shard in changed.take(vacated.take()) {
                 let group = shard.record().group;
                 if shard.takes_wakes() && served.insert(group) {
                     tasks.spawn(ShardWaker::new(Arc::clone(&self), group).run());
@@ -58,7 +59,10 @@ impl WakeScheduler {
             tokio::select! {
                 _ = changes.changed() => {}
                 Some(ended) = tasks.join_next() => match ended.map_err(JoinError::try_into_panic) {
-                    Ok(group) => _ = served.remove(&group),
+                    Ok(group) => {
+                        served.remove(&group);
+                        vacated = Some(group);
+                    }
                     Err(Ok(panic)) => resume_unwind(panic),
                     // The runtime shuts down.
                     Err(Err(_)) => return,

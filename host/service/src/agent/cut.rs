@@ -56,7 +56,7 @@ impl Cuts {
     /// no other node. It leaves half of the longest pause to the later steps.
     pub(crate) async fn catch_up_with_cut(&self, order: &CutOrder) {
         let within = self.pauses.left(order.cut).saturating_sub(max_pause_of(order) / 2);
-        self.catch_up(self.routing.table().shards(), &order.shards, within).await;
+        self.catch_up(&self.routes_of(order), &order.shards, within).await;
     }
 
     pub(crate) async fn cut_here(&self, order: CutOrder) -> CutReport {
@@ -64,8 +64,7 @@ impl Cuts {
         let keyspaces = order.keyspaces.iter().copied().collect();
         let claim = Claim { cut, keyspaces, is_tenant: order.is_tenant };
         let max_pause = max_pause_of(&order);
-        let mut routes = self.routing.table().shards().to_vec();
-        routes.retain(|route| claim.keyspaces.contains(&route.keyspace.0));
+        let routes = self.routes_of(&order);
         let mut report = CutReport::default();
         match order.step() {
             Step::Prepare => {
@@ -114,6 +113,12 @@ impl Cuts {
             }
         }
         report
+    }
+
+    /// The shards of an order's keyspaces.
+    fn routes_of(&self, order: &CutOrder) -> Vec<Arc<ShardRoute>> {
+        let (table, keyspaces) = (self.routing.table(), BTreeSet::from_iter(&order.keyspaces));
+        keyspaces.into_iter().flat_map(|id| table.shards_of(KeyspaceId(*id))).cloned().collect()
     }
 
     /// The positions of the shards that this node leads, each by a linearizable read. Frozen ones are left out,

@@ -4,7 +4,7 @@
 //! if they succeed, and no lock.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
@@ -202,8 +202,8 @@ impl Operations {
         shard
     }
 
-    pub(super) fn keep_shards(&self, names: &BTreeSet<&str>) {
-        self.shards.lock().retain(|name, _| names.contains(name.as_str()));
+    pub(super) fn forget_shard(&self, name: &str) {
+        self.shards.lock().remove(name);
     }
 
     pub(super) fn count_refusal(&self, cause: Cause) {

@@ -74,7 +74,7 @@ fn series_disappear_with_their_shard_or_plugin_and_the_histogram_does_not_fall()
     assert!(text().contains("former"));
     metrics.shard("shard_0", "kv");
     assert!(!text().contains("former"));
-    metrics.keep_shards(&BTreeSet::new());
+    metrics.forget_shards(&["shard_0"]);
     assert!(!text().contains("shard_0"));
     assert_has(&text(), r#"raftkv_operation_duration_seconds_count{op="apply"} 2"#);
 }

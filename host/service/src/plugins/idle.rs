@@ -4,7 +4,10 @@ use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
 
 use raft_kv_sandbox::manifest_of;
 use raft_kv_storage::PluginId;
-use raft_kv_topology::meta::{MetaState, OperationKind};
+use raft_kv_topology::{
+    KeyspaceId,
+    meta::{META_GROUP, MetaState, OperationKind},
+};
 use tokio::task::spawn_blocking;
 
 use super::{PluginKeeper, PluginManifest};
@@ -54,6 +57,27 @@ impl PluginKeeper {
             .chain(kept_compiled(copy))
             .chain(empty.map(|row| row.plugin))
             .collect()
+    }
+
+    /// Whether a later copy may need a module that `copy` did not. A check of the modules walks over all shards,
+    /// so other changes wait for the periodic one.
+    pub(super) fn has_news(&self, copy: &MetaState, later: &MetaState) -> bool {
+        if later.version == copy.version {
+            return false;
+        }
+        let groups = later.shards.changed_since(&copy.shards);
+        let groups = groups.iter().filter(|group| **group != META_GROUP);
+        let shards = groups.filter_map(|group| later.shards.get(group));
+        let ids = later.keyspaces.changed_since(&copy.keyspaces);
+        let ids = ids.iter().filter(|id| **id != KeyspaceId::DEFAULT);
+        let mut named = (shards.flat_map(|shard| [Some(shard.plugin), shard.previous]))
+            .chain(ids.map(|id| later.keyspaces.get(id).map(|row| row.plugin)))
+            .flatten();
+        copy.version == 0
+            || later.nodes != copy.nodes
+            || later.plugins != copy.plugins
+            || of_operations(later) != of_operations(copy)
+            || named.any(|id| self.machine.plugin(&id).is_none())
     }
 
     /// Leaves only the files of idle versions.

@@ -11,7 +11,7 @@ use raft_kv_pacing::TokenBucket;
 use raft_kv_proto::keyspace::{DEFAULT_KEYSPACE, RestoreMark};
 use raft_kv_topology::{
     EventMode, Keyspace, KeyspaceId,
-    meta::{KeyspaceEntry, KeyspaceState, MetaState, Quota, Table},
+    meta::{KeyspaceEntry, KeyspaceState, MetaState, Quota},
 };
 
 use crate::{ServiceError, metrics::KeyspaceCounts};
@@ -101,8 +101,6 @@ impl KeyspaceRoute {
 
 /// The routes of all keyspaces that serve. `default` is always among them.
 pub(super) struct Keyspaces {
-    /// Meta's rows that they were made of.
-    rows: Table<KeyspaceId, KeyspaceEntry>,
     pub(super) by_id: BTreeMap<KeyspaceId, Arc<KeyspaceRoute>>,
     pub(super) by_name: BTreeMap<Arc<str>, KeyspaceId>,
 }
@@ -119,24 +117,19 @@ impl Keyspaces {
             counts: Arc::default(),
             rate: None,
         };
-        Self::of(Table::default(), [(KeyspaceId::DEFAULT, Arc::new(default))].into())
+        let by_name = [(Arc::clone(&default.name), KeyspaceId::DEFAULT)].into();
+        Keyspaces { by_id: [(KeyspaceId::DEFAULT, Arc::new(default))].into(), by_name }
     }
 
-    fn of(
-        rows: Table<KeyspaceId, KeyspaceEntry>,
-        by_id: BTreeMap<KeyspaceId, Arc<KeyspaceRoute>>,
-    ) -> Self {
-        let by_name = by_id.iter().map(|(id, route)| (Arc::clone(&route.name), *id)).collect();
-        Keyspaces { rows, by_id, by_name }
-    }
-
-    /// The routes after a change of meta's rows; none if the rows are the same.
-    pub(super) fn after(&self, meta: &MetaState) -> Option<Self> {
-        if meta.keyspaces == self.rows {
-            return None;
+    /// The routes after a change of these keyspaces' rows in meta.
+    pub(super) fn after(&self, meta: &MetaState, changed: &[KeyspaceId]) -> Self {
+        let (mut by_id, mut by_name) = (self.by_id.clone(), self.by_name.clone());
+        // All go first, since a name may have passed from one keyspace to another.
+        for known in changed.iter().filter_map(|id| by_id.remove(id)) {
+            by_name.remove(&known.name);
         }
-        let serving = meta.all_keyspaces().filter(|entry| entry.state == KeyspaceState::Serving);
-        let routes = serving.map(|entry| {
+        let entries = changed.iter().filter_map(|id| meta.keyspace(*id));
+        for entry in entries.filter(|entry| entry.state == KeyspaceState::Serving) {
             let route = match self.by_id.get(&entry.keyspace.id) {
                 Some(known)
                     if (known.quota, known.events, known.is_full)
@@ -147,8 +140,49 @@ impl Keyspaces {
                 Some(known) => Arc::new(KeyspaceRoute::of(&entry, Arc::clone(&known.counts))),
                 None => Arc::new(KeyspaceRoute::of(&entry, Arc::default())),
             };
-            (entry.keyspace.id, route)
-        });
-        Some(Self::of(meta.keyspaces.clone(), routes.collect()))
+            by_name.insert(Arc::clone(&route.name), entry.keyspace.id);
+            by_id.insert(entry.keyspace.id, route);
+        }
+        Keyspaces { by_id, by_name }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
+
+    use super::*;
+
+    #[test]
+    fn routes_that_follow_the_changed_rows_are_those_of_all_serving_keyspaces() {
+        let mut rng = StdRng::seed_from_u64(1);
+        let (mut meta, mut routes) = (MetaState::default(), Keyspaces::new(0));
+        for round in 0..500 {
+            let before = meta.keyspaces.clone();
+            for _ in 0..rng.random_range(1..5u32) {
+                let name = format!("k{}", rng.random_range(0..6u32));
+                let mut row = meta.keyspace_named(&name).unwrap_or_else(|_| {
+                    meta.last_keyspace.0 += 1;
+                    let keyspace = Keyspace { id: meta.last_keyspace, ..Keyspace::default() };
+                    KeyspaceEntry { keyspace, name, ..KeyspaceEntry::default() }
+                });
+                row.quota.max_bytes = rng.random_range(0..3);
+                row.state = match rng.random_bool(0.8) {
+                    true => KeyspaceState::Serving,
+                    false => KeyspaceState::Deleting,
+                };
+                match rng.random_bool(0.7) {
+                    true => meta.keyspaces.insert(row.keyspace.id, row),
+                    false => _ = meta.keyspaces.remove(&row.keyspace.id),
+                }
+            }
+            routes = routes.after(&meta, &meta.keyspaces.changed_since(&before));
+            let serving = meta.all_keyspaces().filter(|row| row.state == KeyspaceState::Serving);
+            let wanted = Vec::from_iter(serving.map(|row| (row.keyspace.id, row.name, row.quota)));
+            let found = routes.by_id.iter().map(|(id, it)| (*id, it.name.to_string(), it.quota));
+            assert_eq!(Vec::from_iter(found), wanted, "round {round}");
+            let names = routes.by_id.iter().map(|(id, it)| (Arc::clone(&it.name), *id));
+            assert_eq!(routes.by_name, BTreeMap::from_iter(names), "round {round}");
+        }
     }
 }

@@ -27,6 +27,7 @@ pub(super) struct Pins(Mutex<BTreeMap<u64, Pin>>);
 
 struct Pin {
     claim: Claim,
+    /// In the order of their keyspaces.
     readers: Vec<ShardReader>,
     renewed: Instant,
     /// Streams end when it is dropped, so that they free their readers.
@@ -43,9 +44,10 @@ impl Pins {
     pub(super) fn add(
         self: &Arc<Self>,
         claim: Claim,
-        readers: Vec<ShardReader>,
+        mut readers: Vec<ShardReader>,
         metrics: &Arc<Metrics>,
     ) -> Result<(), String> {
+        readers.sort_by_key(|reader| reader.shard().keyspace.id);
         let (mut all, cut) = (self.0.lock(), claim.cut);
         if !readers.is_empty() {
             check_room(&all, &claim, metrics)?;
@@ -95,7 +97,8 @@ impl Pins {
         };
         let all = self.0.lock();
         let pin = all.get(&cut)?;
-        Some((pin.readers.iter().find(has_slot)?.clone(), Arc::downgrade(&pin.lease)))
+        let first = pin.readers.partition_point(|reader| reader.shard().keyspace.id < keyspace);
+        Some((pin.readers[first..].iter().find(has_slot)?.clone(), Arc::downgrade(&pin.lease)))
     }
 }
 

@@ -2,12 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
+use raft_kv_engine::Shard;
 use raft_kv_storage::{Phase, ShardRecord};
 use raft_kv_topology::meta::{Change, EndShard, FeatureLevel, MetaState, Observe, PutNode};
 use tokio::time::sleep;
 
 use super::walk::{INTERVAL, Walk};
-use crate::part::part;
+use crate::{part::part, unsettled::Unsettled};
 
 /// Retry delay after a failed announcement.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -20,18 +21,18 @@ part! {
 }
 
 impl Reconciler {
-    /// Reconciles this node's replicas on each change, and periodically while work is pending.
+    /// Reconciles this node's unsettled replicas on each change, and periodically while work is pending.
     pub async fn keep_shards(self: Arc<Self>) {
         let (mut copies, mut records) = (self.meta.subscribe(), self.machine.changes());
-        let mut last_error = String::new();
+        let (mut last_error, mut unsettled) = (String::new(), Unsettled::new(&self.machine));
         loop {
             let copy = copies.borrow_and_update().clone();
             records.borrow_and_update();
             let mut walk = Walk::default();
             self.introduce(&copy, &mut last_error, &mut walk).await;
-            self.announce(&copy, &mut walk).await;
-            self.end_retired(&copy, &mut walk).await;
-            self.remove_orphans(&copy, &mut walk);
+            self.announce(unsettled.replicas(&copy), &copy, &mut walk).await;
+            self.end_retired(unsettled.replicas(&copy), &copy, &mut walk).await;
+            self.remove_orphans(unsettled.replicas(&copy), &copy, &mut walk);
             if !walk.wait_for_either(&mut copies, &mut records).await {
                 return;
             }
@@ -68,12 +69,11 @@ impl Reconciler {
     }
 
     /// Reports to meta the committed changes of the shards that this node leads.
-    async fn announce(&self, copy: &MetaState, walk: &mut Walk) {
+    async fn announce(&self, replicas: Vec<Arc<Shard>>, copy: &MetaState, walk: &mut Walk) {
         let is_news = |record: &ShardRecord| {
             let known = copy.shards.get(&record.group);
             known.is_none_or(|known| known.epoch < record.epoch) && !copy.is_gone(record)
         };
-        let replicas = self.machine.replicas();
         let mut news: Vec<&ShardRecord> =
             replicas.iter().map(|shard| shard.record()).filter(|record| is_news(record)).collect();
         walk.note_pending_if(!news.is_empty());
@@ -92,8 +92,8 @@ impl Reconciler {
     }
 
     /// Reports to meta the retired shards whose deletion no operation drives any more.
-    async fn end_retired(&self, copy: &MetaState, walk: &mut Walk) {
-        for shard in self.machine.shards() {
+    async fn end_retired(&self, replicas: Vec<Arc<Shard>>, copy: &MetaState, walk: &mut Walk) {
+        for shard in replicas {
             let record = shard.record();
             let group = record.group;
             let is_retired = record.phase == Phase::Retired;
@@ -113,13 +113,17 @@ impl Reconciler {
     }
 
     /// Removes local replicas that meta records as gone.
-    fn remove_orphans(&self, copy: &MetaState, walk: &mut Walk) {
-        let replicas = self.machine.replicas();
-        let records = || replicas.iter().map(|shard| shard.record());
-        for record in records() {
+    fn remove_orphans(&self, replicas: Vec<Arc<Shard>>, copy: &MetaState, walk: &mut Walk) {
+        for shard in replicas {
+            let record = shard.record();
             let (group, replica) = (record.group, record.local.replica);
-            let is_over =
-                copy.is_gone(record) && copy.is_of_no_use(record, self.info.number, records());
+            // The only other replica that counts is the one that may still absorb this one.
+            let target = match record.phase {
+                Phase::Frozen(frozen) => self.machine.shard(frozen.target),
+                _ => None,
+            };
+            let here = target.as_ref().map(|target| target.record());
+            let is_over = copy.is_gone(record) && copy.is_of_no_use(record, self.info.number, here);
             if is_over {
                 // A full inbox drops the request.
                 walk.note_pending();

@@ -9,7 +9,7 @@ use std::{
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use raft_kv_controller::{ChangeOutcome, MERGE_WITHIN};
-use raft_kv_engine::{Refusal, ShardChange};
+use raft_kv_engine::{Refusal, Shard, ShardChange};
 use raft_kv_storage::{Frozen, Phase, ShardDescriptor};
 use raft_kv_topology::meta::MetaState;
 use raft_lite::GroupId;
@@ -35,13 +35,17 @@ impl MergeEnder {
     /// meta. Nor does one shard wait for another.
     pub async fn end_merges(self: Arc<Self>) {
         let mut records = self.machine.changes();
+        let (changed, mut not_serving) = (self.machine.replica_changes(), Vec::<GroupId>::new());
         let mut since = BTreeMap::new();
         let (ender, mut ending, mut in_hand) = (&*self, FuturesUnordered::new(), BTreeSet::new());
         loop {
             records.borrow_and_update();
             let copy = self.meta.copy().clone();
             let mut walk = Walk::default();
-            for record in self.held_up(&copy, &mut since, &mut walk) {
+            let mut shards = changed.take(not_serving);
+            shards.retain(|shard| shard.record().phase != Phase::Serving);
+            not_serving = shards.iter().map(|shard| shard.record().group).collect();
+            for record in self.held_up(shards, &copy, &mut since, &mut walk) {
                 if in_hand.insert(record.group) {
                     let copy = Arc::clone(&copy);
                     ending.push(async move {
@@ -61,15 +65,16 @@ impl MergeEnder {
         }
     }
 
-    /// The shards led by this node that a stalled or finished merge still blocks.
+    /// Those of the shards that this node leads and that a stalled or finished merge still blocks.
     fn held_up(
         &self,
+        shards: Vec<Arc<Shard>>,
         copy: &MetaState,
         since: &mut BTreeMap<GroupId, (Phase, Instant)>,
         walk: &mut Walk,
     ) -> Vec<ShardDescriptor> {
         let (now, mut frozen_since, mut late) = (Instant::now(), BTreeMap::new(), Vec::new());
-        for shard in self.machine.shards() {
+        for shard in shards {
             let record = shard.record();
             let is_at_rest = matches!(record.phase, Phase::Serving | Phase::Retired);
             walk.note_pending_if(!is_at_rest && !record.is_restoring());

@@ -1,14 +1,9 @@
 //! Applies the cluster's state to this node's routing table and peers, and stores a copy for the next start.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use raft_kv_storage::write_durably;
 use raft_kv_topology::meta::{FeatureLevel, Grants, META_GROUP, MetaState, Table};
-use raft_lite::GroupId;
 use tokio::{sync::watch, task::spawn_blocking, time::sleep};
 
 use crate::part::part;
@@ -42,7 +37,7 @@ impl TableKeeper {
     /// Updates the routing table whenever it may have changed, and applies the node list.
     pub async fn keep_table(self: Arc<Self>) {
         let (mut copies, mut records) = (self.meta.subscribe(), self.machine.changes());
-        let (mut nodes, mut only_here) = (BTreeMap::new(), BTreeSet::new());
+        let (mut nodes, mut before) = (BTreeMap::new(), Arc::<MetaState>::default());
         let (mut level, mut removed) = (FeatureLevel::default(), BTreeMap::<String, u64>::new());
         let (mut keyspaces, mut grants, mut users) = (Table::default(), Grants::default(), 0);
         let mut stored = Ok(());
@@ -66,17 +61,17 @@ impl TableKeeper {
             }
             self.routing.update_table();
             // The next start must know which shards have their only replica in this folder.
-            let alone: BTreeSet<GroupId> =
-                copy.only_on(self.info.number).map(|shard| shard.group).collect();
+            let has_others_alone = copy.has_others_only_on(self.info.number, &before);
+            before = Arc::clone(&copy);
             // Without a replica of meta, only the copy has the keyspaces' names after a restart.
             let lacks_names =
                 self.machine.shard(META_GROUP).is_none() && copy.keyspaces != keyspaces;
             // A restart must not bring a revoked grant or user back.
             let has_other_rules =
                 copy.level != level || *copy.grants() != grants || copy.users().version() != users;
-            if is_news || lacks_names || alone != only_here || has_other_rules || stored.is_err() {
+            if is_news || lacks_names || has_others_alone || has_other_rules || stored.is_err() {
                 (grants, users) = (copy.grants().clone(), copy.users().version());
-                (only_here, level, keyspaces) = (alone, copy.level, copy.keyspaces.clone());
+                (level, keyspaces) = (copy.level, copy.keyspaces.clone());
                 // A newly joined node may follow a node that does not know of it yet.
                 let is_member = copy.version > 0 && copy.nodes.contains_key(&self.info.node_id);
                 if is_member || was_member {
