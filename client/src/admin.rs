@@ -36,6 +36,7 @@ use crate::{
     client::RaftKVClient,
     error::{Error, Result},
     handles::Handles,
+    keyspace::check_name,
     rpc::{Connection, admin},
     views::{ClusterOperation, OperationState},
 };
@@ -120,8 +121,19 @@ impl Admin {
 
     /// The cluster now: nodes, shards, and operations.
     pub async fn cluster(&self) -> Result<ClusterState> {
+        self.cluster_state(v1::ClusterRequest::default()).await
+    }
+
+    /// [`Admin::cluster`] with the shards of only one keyspace, which is cheaper among many. The nodes' counts of
+    /// replicas and leaders are for that keyspace too. A node of 0.3.0 answers for all keyspaces.
+    pub async fn cluster_for(&self, keyspace: &str) -> Result<ClusterState> {
+        check_name(keyspace)?;
+        self.cluster_state(message!(v1::ClusterRequest { keyspace: keyspace.to_owned() })).await
+    }
+
+    async fn cluster_state(&self, request: v1::ClusterRequest) -> Result<ClusterState> {
         let cluster = |channel, request| async move { admin(channel).cluster(request).await };
-        let answer = self.cluster.call(v1::ClusterRequest::default(), cluster).await?.answer;
+        let answer = self.cluster.call(request, cluster).await?.answer;
         self.cluster.learn(answer.nodes.iter().map(|node| node.address.as_str()));
         ClusterState::try_from(answer)
     }

@@ -198,10 +198,14 @@ impl Restore<'_> {
     /// The digests of what the shards hold. The rate applies only if other keyspaces share the nodes.
     /// Shards that were opened count as complete: clients may have written to them since.
     async fn read_back(&self, shards: &[ShardPosition]) -> Result<Digests> {
-        let is_alone = self.scope.shards().count() == self.scope.cluster.shards.len();
-        let options = if is_alone { &self.options.clone().rate(0) } else { self.options };
+        let Scope { admin, keyspace, .. } = &self.scope;
+        let is_unpaced = self.options.bytes_per_second == 0 || {
+            let all = persist(self.options, || admin.cluster()).await?.shards;
+            all.iter().all(|shard| shard.keyspace == keyspace.name)
+        };
+        let options = if is_unpaced { &self.options.clone().rate(0) } else { self.options };
         let with_mail = self.manifest.has_messages();
-        let mut found = digests(&self.scope.admin, self.manifest.slots, with_mail, options).await?;
+        let mut found = digests(admin, self.manifest.slots, with_mail, options).await?;
         let mut wanted = self.manifest.digests();
         for slot in shards.iter().filter(|shard| shard.restoring.is_none()).flat_map(slots_of) {
             match wanted.remove(&slot) {

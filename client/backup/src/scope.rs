@@ -25,6 +25,7 @@ use crate::{
 /// A keyspace in which each slot has an owner.
 pub(crate) struct Scope {
     pub admin: Admin,
+    /// It may lack the shards of other keyspaces.
     pub cluster: ClusterState,
     pub keyspace: KeyspaceSettings,
     pub slots: u32,
@@ -79,7 +80,7 @@ impl Scope {
 
     async fn look_up(client: &RaftKVClient, name: &str) -> Result<Self> {
         let admin = client.admin();
-        let cluster = supported(admin.cluster().await?)?;
+        let cluster = supported(admin.cluster_for(name).await?)?;
         let found = admin.keyspace(name).await?;
         // Ids rise, so a lower one comes from a node that is behind.
         if found.state != "serving" || found.id < client.current_keyspace().await?.id {

@@ -12,6 +12,7 @@ use std::{
 
 use chrono::{DateTime, NaiveDateTime, Utc};
 use raft_kv_client::RaftKVClient;
+use raft_kv_proto::keyspace::DEFAULT_KEYSPACE;
 use rand::{Rng, rand_core::UnwrapErr, rngs::SysRng};
 
 use crate::{
@@ -144,7 +145,7 @@ impl Series {
             return Err(Error::invalid(&self.path, problem));
         }
         let admin = client.admin();
-        let cluster_id = persist(options, || admin.cluster()).await?.cluster_id;
+        let cluster_id = persist(options, || admin.cluster_for(DEFAULT_KEYSPACE)).await?.cluster_id;
         let mut source = Listed { cluster_id, is_set: self.is_of_all, ..Listed::default() };
         if !self.is_of_all {
             source.keyspaces.push(Scope::of(client, options).await?.keyspace.name);

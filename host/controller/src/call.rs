@@ -184,7 +184,8 @@ impl Call {
 
     /// Asks a node for its report, without the replicas if they have this digest.
     pub(crate) fn report_since(node: NodeId, known_digest: Option<u64>) -> Self {
-        Call::Order { node, kind: Kind::Report(ReportOrder { known_digest }) }
+        let order = ReportOrder { known_digest, ..ReportOrder::default() };
+        Call::Order { node, kind: Kind::Report(order) }
     }
 
     /// Asks a node for the state of its replica, whether or not that leads.

@@ -32,6 +32,7 @@ impl Handles {
         let reads =
             Reads::new(node, Arc::clone(&routing), Arc::clone(&admission), Arc::clone(&proposals));
         let meta_client = MetaClient::new(
+            node,
             Arc::clone(&meta),
             Arc::clone(&routing),
             Arc::clone(&admission),

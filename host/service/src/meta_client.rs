@@ -1,4 +1,4 @@
-//! Proposes commands to meta, with retries across changes of its leader.
+//! Proposes commands to meta and reads its version, with retries across changes of its leader.
 
 mod admin_call;
 mod catch_up;
@@ -10,11 +10,17 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use raft_kv_engine::Machine;
 use raft_kv_pacing::Backoff;
+use raft_kv_peer::Network;
 use raft_kv_topology::meta::{Change, META_GROUP, MetaReply};
+use raft_lite::{MultiRaft, NodeId};
 use tokio::{sync::Mutex, time::timeout_at};
 
-use super::{Admission, MetaWatch, Routing, ServiceError, caller, proposals::Proposals};
+use super::{
+    Admission, LocalNode, MetaWatch, Routing, ServiceError, ShardRoute, caller,
+    proposals::Proposals,
+};
 
 pub(super) use admin_call::{AdminCall, Claim};
 
@@ -23,6 +29,10 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// Changes the cluster's state, which [`MetaWatch`] only follows.
 pub(super) struct MetaClient {
+    raft: Arc<MultiRaft>,
+    network: Arc<Network>,
+    machine: Arc<Machine>,
+    here: NodeId,
     meta: Arc<MetaWatch>,
     routing: Arc<Routing>,
     admission: Arc<Admission>,
@@ -32,12 +42,23 @@ pub(super) struct MetaClient {
 
 impl MetaClient {
     pub(super) fn new(
+        node: &LocalNode,
         meta: Arc<MetaWatch>,
         routing: Arc<Routing>,
         admission: Arc<Admission>,
         proposals: Arc<Proposals>,
     ) -> Self {
-        MetaClient { meta, routing, admission, proposals, question: Mutex::default() }
+        MetaClient {
+            raft: Arc::clone(&node.raft),
+            network: Arc::clone(&node.network),
+            machine: Arc::clone(&node.machine),
+            here: node.info.number,
+            meta,
+            routing,
+            admission,
+            proposals,
+            question: Mutex::default(),
+        }
     }
 
     /// Proposes a command to the meta group.
@@ -48,14 +69,18 @@ impl MetaClient {
         Box::pin(self.propose_to_meta(change.to_bytes()))
     }
 
-    pub(super) async fn propose_to_meta(&self, command: Bytes) -> Result<MetaReply, ServiceError> {
-        let route = self.routing.table().group(META_GROUP).cloned().ok_or_else(|| {
+    fn route(&self) -> Result<Arc<ShardRoute>, ServiceError> {
+        self.routing.table().group(META_GROUP).cloned().ok_or_else(|| {
             let reason = "the cluster's own group is not known here yet".to_owned();
             ServiceError::ShardUnavailable {
                 shard: raft_kv_topology::meta::META_NAME.to_owned(),
                 reason,
             }
-        })?;
+        })
+    }
+
+    pub(super) async fn propose_to_meta(&self, command: Bytes) -> Result<MetaReply, ServiceError> {
+        let route = self.route()?;
         let reply = self.proposals.propose_raw(&route, command).await?;
         let strange = |error: prost::DecodeError| ServiceError::Internal(error.to_string());
         let reply = <MetaReply as prost::Message>::decode(reply).map_err(strange)?;

@@ -55,7 +55,8 @@ mod tests {
     /// Sends `now` to a caller that holds `before`; gives the size of the answer.
     fn bytes_sent(before: NodeReport, now: NodeReport) -> usize {
         let known = before.answering(ReportOrder::default());
-        let mut answer = now.clone().answering(ReportOrder { known_digest: known.replicas_digest });
+        let order = ReportOrder { known_digest: known.replicas_digest, ..ReportOrder::default() };
+        let mut answer = now.clone().answering(order);
         let bytes = answer.encoded_len();
         answer.complete_from(known);
         assert_eq!(NodeReport { replicas_digest: None, ..answer }, now);

@@ -242,8 +242,9 @@ fn orders() -> [(&'static str, Kind); 9] {
     };
     let step =
         peer::MoveOrder { group, from: text(), to: "b".into(), epoch: 2, partner: String::new() };
+    let report = peer::ReportOrder { known_digest: Some(1), ..Default::default() };
     [
-        ("order: report", Kind::Report(peer::ReportOrder { known_digest: Some(1) })),
+        ("order: report", Kind::Report(report)),
         ("order: move", Kind::Move(step)),
         ("order: found", Kind::Found(peer::FoundOrder { record: bytes(), folder: 2 })),
         ("order: query", Kind::Query(query)),
@@ -324,6 +325,7 @@ fn order_response() -> peer::OrderResponse {
         slot: None,
         level: None,
         zones: None,
+        meta_version: None,
         cut: Default::default(),
         view: Default::default(),
     }

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod admin;
+mod among_many;
 mod backup;
 mod chaos;
 mod clients;

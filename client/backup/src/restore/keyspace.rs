@@ -1,7 +1,7 @@
 //! Creating the keyspace of a restore, and giving it the backup's modules and quotas.
 
 use raft_kv_client::{Admin, NewKeyspace, Quota, RaftKVClient};
-use raft_kv_proto::keyspace::RestoreMark;
+use raft_kv_proto::keyspace::{DEFAULT_KEYSPACE, RestoreMark};
 
 use super::{
     Restore,
@@ -33,7 +33,7 @@ impl<'a> Restore<'a> {
             return Ok(Restore { scope, folder, manifest, options });
         }
         let admin = client.admin();
-        let cluster = persist(options, || admin.cluster()).await?;
+        let cluster = persist(options, || admin.cluster_for(DEFAULT_KEYSPACE)).await?;
         check_level(manifest, level_of(&cluster))?;
         upload_modules(&admin, folder, manifest, options).await?;
         let is_own = cluster.cluster_id == manifest.cluster_id && name == manifest.keyspace.name;

@@ -351,6 +351,7 @@ impl Cluster {
             | Kind::Recall(_)
             | Kind::Room(_)
             | Kind::Zones(_)
+            | Kind::MetaVersion(_)
             | Kind::Cut(_)
             | Kind::Wait(_)
             | Kind::Activity(_)

@@ -21,12 +21,14 @@ use raft_lite::{GroupId, NodeId};
 
 use super::{
     Faults,
+    keyspace::check_name,
     operation::{operation_view, with_user},
     readiness::{UnavailableShard, why_closed, why_unavailable},
     status::Slots,
 };
 use crate::{
-    LevelKeeper, Routing, agent::Orders, part::part, plugins::Plugin, view::keyspace_name,
+    LevelKeeper, Routing, ServiceError, agent::Orders, part::part, plugins::Plugin,
+    view::keyspace_name,
 };
 
 pub use view::{
@@ -38,7 +40,7 @@ pub(super) use zones::zone_views;
 part! {
     /// Builds the view of the cluster.
     pub struct ClusterFront {
-        uses machine, info, meta, routing;
+        uses machine, info, meta, routing, meta_client;
         takes orders: Arc<Orders>, level: Arc<LevelKeeper>, faults: Arc<Faults>;
     }
 }
@@ -46,8 +48,26 @@ part! {
 impl ClusterFront {
     /// The cluster as it is now. Asks all nodes: not for a hot path.
     pub async fn cluster_view(&self) -> ClusterView {
-        let (reports, level) = tokio::join!(self.orders.reports(), self.level.view());
-        let copy = self.meta.copy().clone();
+        self.view_within(None).await
+    }
+
+    /// The same with the shards of only one keyspace. The nodes report and count no others.
+    ///
+    /// # Errors
+    /// If there is no such keyspace.
+    pub async fn cluster_view_for(&self, keyspace: &str) -> Result<ClusterView, ServiceError> {
+        check_name(keyspace)?;
+        if self.routing.keyspace_named(keyspace).is_none() {
+            self.meta_client.catch_up_briefly().await;
+        }
+        let id = self.meta.copy().keyspace_named(keyspace)?.keyspace.id;
+        Ok(self.view_within(Some(id)).await)
+    }
+
+    async fn view_within(&self, keyspace: Option<KeyspaceId>) -> ClusterView {
+        let (reports, level) = tokio::join!(self.orders.reports_of(keyspace), self.level.view());
+        let whole = self.meta.copy().clone();
+        let copy = keyspace.map_or_else(|| Arc::clone(&whole), |id| Arc::new(narrowed(&whole, id)));
         let mut replicas: BTreeMap<GroupId, Vec<(NodeId, ReplicaReport)>> = BTreeMap::new();
         let mut leads: BTreeMap<&str, u32> = BTreeMap::new();
         // Working replicas that have applied enough of their log to know that they are voters.
@@ -108,7 +128,7 @@ impl ClusterFront {
             slots: self.info.slots,
             unowned_slots: Slots::within(
                 Keyspace::default(),
-                &copy.unowned_in(KeyspaceId::DEFAULT),
+                &whole.unowned_in(KeyspaceId::DEFAULT),
             ),
             balancer: copy.balancer,
             replicas_wanted: copy.replicas_wanted() as u32,
@@ -121,10 +141,17 @@ impl ClusterFront {
             operations: copy
                 .operations
                 .values()
-                .map(|one| with_user(&copy, operation_view(&copy, one)))
+                .map(|one| with_user(&whole, operation_view(&whole, one)))
                 .collect(),
         }
     }
+}
+
+/// The state without the shards of other keyspaces.
+fn narrowed(copy: &MetaState, keyspace: KeyspaceId) -> MetaState {
+    let shards = copy.shards_of(keyspace).chain(copy.shards.get(&META_GROUP));
+    let shards = shards.map(|shard| (shard.group, shard.clone())).collect();
+    MetaState { shards, ..copy.clone() }
 }
 
 pub(super) fn shard_view(

@@ -210,7 +210,7 @@ impl KeyspaceFront {
     /// All keyspaces, in the order of their ids. Asks all nodes: not for a hot path.
     pub async fn keyspace_views(&self) -> Vec<KeyspaceView> {
         let (reports, _) =
-            tokio::join!(self.reported_shards(), self.meta_client.catch_up_briefly());
+            tokio::join!(self.reported_shards(None), self.meta_client.catch_up_briefly());
         let copy = self.meta.copy().clone();
         let mut shards: BTreeMap<KeyspaceId, Vec<&ShardDescriptor>> = BTreeMap::new();
         for shard in copy.user_shards() {
@@ -229,17 +229,18 @@ impl KeyspaceFront {
     /// If there is no such keyspace.
     pub async fn keyspace_view(&self, name: &str) -> Result<KeyspaceView, ServiceError> {
         check_name(name)?;
-        let (reports, _) =
-            tokio::join!(self.reported_shards(), self.meta_client.catch_up_briefly());
+        self.meta_client.catch_up_briefly().await;
+        let id = self.meta.copy().keyspace_named(name)?.keyspace.id;
+        let reports = self.reported_shards(Some(id)).await;
         let copy = self.meta.copy().clone();
         let entry = copy.keyspace_named(name)?;
         let shards: Vec<&ShardDescriptor> = copy.shards_of(entry.keyspace.id).collect();
         Ok(self.view_of(&copy, entry, &shards, &reports))
     }
 
-    async fn reported_shards(&self) -> Reports {
+    async fn reported_shards(&self, keyspace: Option<KeyspaceId>) -> Reports {
         let mut shards = Reports::new();
-        for (node, report) in self.orders.reports().await {
+        for (node, report) in self.orders.reports_of(keyspace).await {
             for replica in report.replicas {
                 let Ok(shard) = ShardDescriptor::decode(&replica.record) else { continue };
                 shards.entry(shard.group).or_default().push((node_number(&node), replica));

@@ -1,6 +1,6 @@
 //! The nodes for new keyspaces and shards.
 //!
-//! A survey of the cluster costs time for each replica, so creations that follow each other share one.
+//! A survey of the disks waits for slow nodes, so creations that follow each other share one.
 
 mod replication;
 mod target_disk;
@@ -12,6 +12,7 @@ use std::{
 };
 
 use raft_kv_controller::Observed;
+use raft_kv_proto::v1::ReportOrder;
 use raft_kv_topology::meta::REPLICAS;
 use tokio::sync::Mutex;
 
@@ -47,7 +48,8 @@ impl Placement {
         let (full, at) = match last.take().filter(|(_, at)| at.elapsed() < SURVEY_LASTS) {
             Some(recent) => recent,
             None => {
-                let mut reports = self.orders.reports_within(REPORT_WITHIN).await;
+                let order = ReportOrder { without_replicas: true, ..ReportOrder::default() };
+                let mut reports = self.orders.order_reports(order, REPORT_WITHIN).await;
                 reports.retain(|_, report| report.disk_full);
                 (reports.into_keys().collect(), Instant::now())
             }

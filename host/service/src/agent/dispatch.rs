@@ -6,9 +6,9 @@ use futures::future::BoxFuture;
 use raft_kv_peer::{Call, outcome_to_wire};
 use raft_kv_proto::v1::{
     ActivityOrder, BacklogOrder, CatchUpOrder, ChangeOrder, CutOrder, FenceOrder, FlushOrder,
-    FoundOrder, HistoryOrder, LevelOrder, ListOrder, LocksOrder, LookOrder, MoveAnswer, MoveOrder,
-    Order, OrderResponse, OutboxOrder, PluginLogOrder, QueryOrder, RecallOrder, ReportOrder,
-    RoomOrder, TransferOrder, WaitOrder, ZoneTable, order::Kind,
+    FoundOrder, HistoryOrder, LevelOrder, ListOrder, LocksOrder, LookOrder, MetaVersionOrder,
+    MoveAnswer, MoveOrder, Order, OrderResponse, OutboxOrder, PluginLogOrder, QueryOrder,
+    RecallOrder, ReportOrder, RoomOrder, TransferOrder, WaitOrder, ZoneTable, order::Kind,
 };
 use raft_lite::{GroupId, RequestError};
 use tokio::task;
@@ -22,7 +22,7 @@ use crate::{ObjectFront, part::part};
 part! {
     /// The receiver of orders.
     pub struct Dispatcher {
-        uses network, machine, meta, routing, reads, writes;
+        uses network, machine, meta, routing, reads, writes, meta_client;
         takes
             replicas: Arc<Replicas>,
             founder: Arc<Founder>,
@@ -87,6 +87,9 @@ impl Dispatcher {
             Kind::TrySwitch(order) => self.trials.revive_and_try(order).await,
             Kind::Level(order) => {
                 level_here(&self.meta, &self.network, order).await.map(LevelOrder::respond)
+            }
+            Kind::MetaVersion(_) => {
+                self.meta_client.version_here().await.map(MetaVersionOrder::respond)
             }
             Kind::CatchUp(order) => {
                 catch_up_here(&self.routing, &self.machine, order).await.map(CatchUpOrder::respond)

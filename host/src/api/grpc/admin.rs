@@ -181,8 +181,12 @@ impl Admin for AdminApi {
         })))
     }
 
-    async fn cluster(&self, _request: Request<v1::ClusterRequest>) -> Answer<v1::ClusterResponse> {
-        Ok(Response::new(self.admin.cluster.cluster_view().await.into()))
+    async fn cluster(&self, request: Request<v1::ClusterRequest>) -> Answer<v1::ClusterResponse> {
+        let view = match request.get_ref().keyspace.as_str() {
+            "" => self.admin.cluster.cluster_view().await,
+            name => self.admin.cluster.cluster_view_for(name).await.map_err(status_of)?,
+        };
+        Ok(Response::new(view.into()))
     }
 
     async fn faults(&self, _: Request<v1::FaultsRequest>) -> Answer<v1::FaultsResponse> {

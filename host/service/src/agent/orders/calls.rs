@@ -12,7 +12,9 @@ use raft_kv_controller::{
 };
 use raft_kv_engine::ShardChange;
 use raft_kv_interface::Finding;
-use raft_kv_proto::v1::{HistoryOrder, NodeReport, Order, OrderResponse, SwitchTrial, order::Kind};
+use raft_kv_proto::v1::{
+    HistoryOrder, NodeReport, Order, OrderResponse, ReportOrder, SwitchTrial, order::Kind,
+};
 use raft_kv_storage::{ShardDescriptor, node_number};
 use raft_kv_topology::meta::MetaState;
 use raft_lite::GroupId;
@@ -20,7 +22,7 @@ use tokio::time::timeout;
 
 use super::Orders;
 use crate::{
-    CallOptions, NodeHistory, ServiceError,
+    CallOptions, KeyspaceId, NodeHistory, ServiceError,
     agent::{check_plugin_deletion, replicas::begin_generation},
 };
 
@@ -36,6 +38,15 @@ impl Orders {
     /// The reports of all nodes that can be reached.
     pub(crate) async fn reports(&self) -> BTreeMap<String, NodeReport> {
         self.reports_within(ANSWER_WITHIN).await
+    }
+
+    /// The same with the replicas of only one keyspace, if one is given. A node of 0.3.0 lists all.
+    pub(crate) async fn reports_of(
+        &self,
+        keyspace: Option<KeyspaceId>,
+    ) -> BTreeMap<String, NodeReport> {
+        let order = ReportOrder { keyspace: keyspace.map(|id| id.0), ..ReportOrder::default() };
+        self.order_reports(order, ANSWER_WITHIN).await
     }
 
     /// Performs a [`Call::try_switch`] of this shard.
@@ -127,9 +138,20 @@ impl Orders {
 
     /// The reports of the nodes that answer within this time.
     pub(crate) async fn reports_within(&self, within: Duration) -> BTreeMap<String, NodeReport> {
+        self.order_reports(ReportOrder::default(), within).await
+    }
+
+    /// The same for any order.
+    pub(crate) async fn order_reports(
+        &self,
+        order: ReportOrder,
+        within: Duration,
+    ) -> BTreeMap<String, NodeReport> {
         let mut nodes: Vec<String> = self.meta.copy().nodes.keys().cloned().collect();
         nodes.retain(|node| self.routing.is_reachable(node));
-        let calls = nodes.iter().map(|node| Call::report(node_number(node))).collect();
+        let call =
+            |node: &String| Call::Order { node: node_number(node), kind: Kind::Report(order) };
+        let calls = nodes.iter().map(call).collect();
         let responses = self.order_all(calls, within).await;
         let answered = nodes.into_iter().zip(responses);
         answered.filter_map(|(node, response)| Some((node, response.ok()?.report?))).collect()

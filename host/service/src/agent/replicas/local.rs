@@ -8,6 +8,7 @@ use raft_kv_proto::v1::{
     ReportOrder,
 };
 use raft_kv_storage::{Fence, SnapshotRefusal, folder_bytes};
+use raft_kv_topology::meta::META_GROUP;
 use raft_lite::{CommandOutcome, Epoch, GroupId, Index, Rejection, ReplicaId, RequestError, Role};
 use tokio::{sync::oneshot, task};
 
@@ -96,7 +97,13 @@ impl Replicas {
     pub(crate) async fn report(&self, order: ReportOrder) -> Result<NodeReport, RequestError> {
         let folder = self.info.data_folder.clone();
         let size = task::spawn_blocking(move || folder_bytes(&folder)).await;
-        let replicas = self.machine.replicas();
+        let replicas = match (order.without_replicas, order.keyspace) {
+            (true, _) => Vec::new(),
+            (false, None) => self.machine.replicas(),
+            (false, Some(id)) => {
+                self.machine.replicas_where(|it| it.keyspace.id.0 == id || it.group == META_GROUP)
+            }
+        };
         let disks = self.metrics.disks();
         let refused = |SnapshotRefusal { group, replica, bytes, reason }| RefusedSnapshot {
             group,
