@@ -97,7 +97,7 @@ class Options:
     transfer_callers: int = option(64, count, "peers, transactions: callers of transfers")
     accounts: int = option(100_000, count, "peers, transactions: accounts of transfers")
     idle_seconds: int = option(15, count, "how long idle states are measured")
-    keyspaces: int = option(300, count, "etcd-api, keyspaces: keyspaces to create")
+    keyspaces: int = option(300, count, "etcd-api, keyspaces, keyspace-cost: keyspaces to create")
     restate: Path | None = option(None, path, "objects, workflows: folder with Restate's npm packages")
     workerd: Path | None = option(None, path, "objects: folder with workerd's npm package")
     rows: int = option(1000, count, "objects: rows that a query sums")
@@ -105,7 +105,9 @@ class Options:
     sleepers: int = option(1_000_000, count, "sleepers: sleeping runs")
     deploys: int = option(100, count, "age: versions to deploy")
     kills: int = option(10, count, "figures: leaders to kill")
-    shards: Sequence[int] = option((1, 10), counts, "base, shards, transactions, cores, backup: numbers of shards")
+    shards: Sequence[int] = option(
+        (1, 10), counts, "base, shards, transactions, cores, backup, keyspace-cost: shard counts"
+    )
     trials: int = option(30, count, "tls: sets of new clusters; a confidence interval requires 10")
     records: int = option(1_000_000, count, "real-size: records of 1 kB; large and cold have other defaults")
     settle: float = option(300.0, seconds, "real-size, large: longest wait for compactions after a run")

@@ -38,6 +38,7 @@ SIZES: dict[str, dict[str, Any]] = {
     "etcd-watches": {"rounds": 1},
     "figures": {"kills": 3},
     "keyspaces": {},
+    "keyspace-cost": {"keyspaces": 1000},
     "overload": {"rounds": 1, "duration": 16.0},
     "backup": {},
     "recovery": {"rounds": 1, "duration": 35.0},
