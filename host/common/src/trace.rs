@@ -9,6 +9,7 @@
 
 mod carried;
 mod context;
+mod state;
 
 use std::{
     borrow::Cow,
@@ -19,8 +20,9 @@ use std::{
 use prometheus::{IntCounter, register_int_counter_vec};
 use tokio::sync::mpsc;
 
-pub use carried::{CallerTrace, TRACESTATE};
+pub use carried::CallerTrace;
 pub use context::{Parent, SpanContext, TRACEPARENT};
+pub use state::TRACESTATE;
 
 /// Finished spans that may wait for the exporter: about 4 MiB.
 pub const QUEUE_SPANS: usize = 8192;

@@ -4,12 +4,11 @@
 
 use bytes::Bytes;
 
-use super::context::{SAMPLED, SpanContext, read};
+use super::{
+    context::{SAMPLED, SpanContext, read},
+    state,
+};
 
-/// The name of the header with the vendors' data about a trace.
-pub const TRACESTATE: &str = "tracestate";
-/// A longer `tracestate` is left out. W3C Trace Context asks that this much is passed on.
-const MAX_STATE_BYTES: usize = 512;
 /// "Sampled" and "random". Unknown flags must not be passed on.
 const KNOWN_FLAGS: u8 = SAMPLED | 2;
 
@@ -29,9 +28,7 @@ impl CallerTrace {
     /// Reads the values of both headers. None if the `traceparent` is invalid.
     pub fn parse(traceparent: &[u8], tracestate: &[u8]) -> Option<Self> {
         let (parent, flags) = read(traceparent)?;
-        let is_kept = tracestate.len() <= MAX_STATE_BYTES
-            && tracestate.iter().all(|byte| (b' '..=b'~').contains(byte));
-        let state = if is_kept { Bytes::copy_from_slice(tracestate) } else { Bytes::new() };
+        let state = Bytes::from(state::passed_on(tracestate));
         Some(CallerTrace { parent, flags: flags & KNOWN_FLAGS, state })
     }
 

@@ -99,6 +99,15 @@ async fn a_trace_reaches_an_endpoint_from_each_api_without_a_collector() {
     post(node, "apply/k", &[("traceparent", &unsampled)], &calling("/unsampled"));
     post(node, "apply/k", &[("traceparent", "nonsense")], &calling("/invalid"));
     post(node, "apply/k", &[], &calling("/none"));
+    let long = |key: &str| format!("{key}={}", "v".repeat(250));
+    let (first, second) = (format!("a=1,\t{},,NOT A MEMBER", long("b")), long("c") + " , d=4,a=5");
+    let untidy = [("traceparent", &*parent), ("tracestate", &*first), ("tracestate", &*second)];
+    post(node, "apply/k", &untidy, &calling("/untidy"));
+    post(node, "apply/k", &[traced[0], ("tracestate", "NOT A LIST")], &calling("/text"));
+    post(node, "apply/k", &traced[1..], &calling("/orphan"));
+    assert_eq!(trace_at(&api, "/untidy"), [parent.clone(), format!("a=1,{},d=4", long("b"))]);
+    assert_eq!(trace_at(&api, "/text"), [&*parent]);
+    assert_eq!(trace_at(&api, "/orphan"), [""; 0]);
     assert_eq!(trace_at(&api, "/own"), ["mine"]);
     assert_eq!(trace_at(&api, "/unsampled"), [unsampled]);
     assert_eq!([trace_at(&api, "/invalid"), trace_at(&api, "/none")].concat(), [""; 0]);
