@@ -21,7 +21,7 @@ use raft_kv_service::{
     AdminFront, Admission, KvFront, LiveFront, MetaWatch, NodeAgent, ObjectFront, PluginKeeper,
     RequestRouter, Routing, UserFeed, WaitFront, WatchFront, metrics::WatchFigures,
 };
-use tonic_health::pb::health_server::{Health, HealthServer};
+use tonic_health::server::HealthReporter;
 
 use crate::ingress::{Auth, Paused, ServerLimits, Throttle, audit};
 use grpc::{Closing, Shortcut};
@@ -75,11 +75,7 @@ pub struct Doors {
 }
 
 /// All handlers of a node that belongs to a cluster.
-pub(crate) fn handlers(
-    doors: Doors,
-    health: HealthServer<impl Health>,
-    paused: Arc<Paused>,
-) -> Shortcut {
+pub(crate) fn handlers(doors: Doors, health: HealthReporter, paused: Arc<Paused>) -> Shortcut {
     let (parts, silence) = (Arc::clone(&doors.parts), doors.limits.silence);
     let kv = Arc::clone(&parts.kv);
     let etcd = etcd::EtcdApi { parts: Arc::clone(&parts), silence };

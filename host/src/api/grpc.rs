@@ -52,11 +52,7 @@ use raft_kv_proto::{
 use raft_kv_service::{Answers, CallOptions};
 use tokio::time::timeout_at;
 use tonic::{Status, metadata::MetadataMap, service::Routes};
-use tonic_health::{
-    ServingStatus,
-    pb::health_server::{Health, HealthServer},
-    server::HealthReporter,
-};
+use tonic_health::{ServingStatus, server::HealthReporter};
 
 use super::Doors;
 use crate::ingress::{self, Paused, status};
@@ -64,20 +60,13 @@ use crate::ingress::{self, Paused, status};
 pub(super) use shortcut::Shortcut;
 pub(super) use standard::Closing;
 
-/// The names that health is reported for; the empty one is the whole node.
-const HEALTH_NAMES: [&str; 5] =
-    ["", "raftkv.v1.Kv", "raftkv.v1.StateMachine", "raftkv.v1.Objects", "raftkv.v1.Admin"];
 /// The long-lived stream on which clients pipeline requests.
 const PIPELINE: &str = "/raftkv.v1.StateMachine/Pipeline";
 /// The stream of changes of the node's health.
 const HEALTH_WATCH: &str = "/grpc.health.v1.Health/Watch";
 
 /// All services, with reflection and health.
-pub(super) fn router(
-    doors: Doors,
-    health: HealthServer<impl Health>,
-    paused: Arc<Paused>,
-) -> Router {
+pub(super) fn router(doors: Doors, health: HealthReporter, paused: Arc<Paused>) -> Router {
     pipeline::register_counters();
     let Doors { parts, network, introduction, limits } = doors;
     // The service enforces its own limits, with an error detail. The decoder's limit only bounds
@@ -171,8 +160,8 @@ impl HttpBody for Counted {
 
 /// The services available during bootstrap.
 pub(super) async fn birth_router(introduction: Introduction, closing: Closing) -> Router {
-    let (reporter, health) = tonic_health::server::health_reporter();
-    set_health(&reporter, false).await;
+    let health = HealthReporter::new();
+    set_health(&health, false).await;
     let raft = raft_server(raft::RaftApi { network: None, parts: None, introduction });
     let finish = |mut response: Response| async move {
         status::complete(response.headers_mut());
@@ -234,9 +223,7 @@ fn timeout_of(text: &str) -> Option<Duration> {
 
 pub(crate) async fn set_health(health: &HealthReporter, ready: bool) {
     let status = if ready { ServingStatus::Serving } else { ServingStatus::NotServing };
-    for name in HEALTH_NAMES {
-        health.set_service_status(name, status).await;
-    }
+    health.set_service_status("", status).await;
 }
 
 #[cfg(test)]

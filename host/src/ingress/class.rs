@@ -160,6 +160,11 @@ impl Class {
         matches!(self.kind, Kind::Probe | Kind::Metrics)
     }
 
+    /// Whether it calls gRPC's health service. etcd's login has the kind of a health check too.
+    pub(super) fn is_grpc_health(self) -> bool {
+        matches!(self.kind, Kind::HealthCheck | Kind::HealthWatch) && self.etcd.is_none()
+    }
+
     /// Whether its body may be idle indefinitely between messages.
     pub(super) fn rests(self) -> bool {
         self.framing == Framing::Messages && matches!(self.kind, Kind::Pipeline | Kind::Watch)

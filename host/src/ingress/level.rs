@@ -14,10 +14,7 @@ use super::{
 
 pub(super) fn check(routing: &Routing, class: Class) -> Result<(), Refusal> {
     let Err(reason) = routing.check_level() else { return Ok(()) };
-    // etcd's login has the kind of a health check too.
-    let is_health =
-        matches!(class.kind, Kind::HealthCheck | Kind::HealthWatch) && class.etcd.is_none();
-    if class.is_of_operator() || is_health || class.kind == Kind::Node {
+    if class.is_of_operator() || class.is_grpc_health() || class.kind == Kind::Node {
         return Ok(());
     }
     let json = ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "not_ready", &reason);

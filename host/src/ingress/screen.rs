@@ -31,7 +31,8 @@ pub(super) struct Arrival {
     pub(super) presented: Option<Presented>,
 }
 
-/// How an etcd call arrived. The URLs in its member list must use the same scheme and port offset.
+/// How a call for etcd's members or for health arrived. The URLs in a member list must use the same scheme
+/// and port offset.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct EtcdArrival {
     pub(crate) is_tls: bool,
@@ -67,7 +68,7 @@ impl Arrival {
         if let Some(Presented::Valid(identity)) = &self.presented {
             head.extensions_mut().insert(identity.clone());
         }
-        if class.etcd.and_then(Path::method) == Some(Method::MemberList) {
+        if class.etcd.and_then(Path::method) == Some(Method::MemberList) || class.is_grpc_health() {
             let port_distance = self.etcd_port().map(|port| port.distance);
             head.extensions_mut()
                 .insert(EtcdArrival { is_tls: self.presented.is_some(), port_distance });
@@ -109,9 +110,10 @@ impl Arrival {
     }
 
     fn admit_client(&self, class: Class, needs_certificate: bool) -> Result<(), Fault<'_>> {
+        let is_of_etcd = class.etcd.is_some() || class.is_grpc_health();
         match &self.presented {
             _ if self.port == Port::Peers => Err(Fault::PeerPort),
-            _ if self.etcd_port().is_some() && class.etcd.is_none() => Err(Fault::EtcdPort),
+            _ if self.etcd_port().is_some() && !is_of_etcd => Err(Fault::EtcdPort),
             None if self.tls.clients.is_some() && self.tls.mode == TlsMode::Require => {
                 Err(Fault::PlainText)
             }

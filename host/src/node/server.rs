@@ -40,8 +40,8 @@ pub(super) async fn serve(
 ) -> io::Result<()> {
     let (parts, limits) = (Arc::clone(&doors.parts), doors.limits);
     let auth = parts.auth.clone();
-    let (health, health_service) = tonic_health::server::health_reporter();
-    // Register the service names before the first health check can arrive.
+    let health = HealthReporter::new();
+    // A new reporter says `SERVING`, so this comes before the first health check can arrive.
     let ready = parts.admin.readiness.check().is_ok();
     api::set_health(&health, ready).await;
     let (reported, reporter) = (Arc::clone(&parts.admin.readiness), health.clone());
@@ -57,7 +57,7 @@ pub(super) async fn serve(
     let hosts =
         Hosts::new(parts.routing.published_address(), allowed_hosts, is_on_loopback(&listener)?);
     let entrance = Entrance::new(Stage::Member(member), limits, auth.clone(), hosts);
-    let handlers = api::handlers(doors, health_service, entrance.paused());
+    let handlers = api::handlers(doors, health.clone(), entrance.paused());
     let connections = accept(entrance, handlers, &listener, stop).await;
     drop(listener);
     health_task.abort();

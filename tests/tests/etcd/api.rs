@@ -4,11 +4,30 @@ use etcd_client::{
     AlarmAction, AlarmType, Compare, CompareOp, DeleteOptions, GetOptions, SortOrder, SortTarget,
     Txn, TxnOp, TxnOpResponse,
 };
-use raft_kv_tests::{NodeOptions, eventually, http::Connection};
+use raft_kv_tests::{NodeOptions, eventually, grpc, http::Connection};
 use serde_json::json;
 use tonic::Code;
+use tonic_health::pb::{
+    HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
+};
 
 use crate::support::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bound_port_serves_grpc_health_for_the_empty_name() {
+    let node = bare_node(NodeOptions::new());
+    let channel = grpc::connect(format!("http://{}", etcd_address(&node))).await;
+    let mut health = HealthClient::new(channel);
+    let mut watch = health.watch(HealthCheckRequest::default()).await.unwrap().into_inner();
+    eventually("the health service to follow the node", PATIENCE, async || {
+        (watch.message().await.unwrap().unwrap().status() == ServingStatus::Serving).then_some(())
+    })
+    .await;
+    let answer = health.check(HealthCheckRequest::default()).await.unwrap().into_inner();
+    assert_eq!(answer.status(), ServingStatus::Serving);
+    let of_main_port = HealthCheckRequest { service: "raftkv.v1.Kv".to_owned() };
+    assert_eq!(health.check(of_main_port).await.unwrap_err().code(), Code::NotFound);
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_keyspace_is_chosen_by_its_port_its_header_or_its_path() {

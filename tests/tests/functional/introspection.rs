@@ -54,9 +54,16 @@ async fn reflection_lists_the_services_and_their_files() {
 async fn the_health_service_says_that_the_node_serves() {
     let node = shared_node();
     let mut health = HealthClient::new(node.channel().await);
-    for service in
-        ["", "raftkv.v1.Kv", "raftkv.v1.StateMachine", "raftkv.v1.Objects", "raftkv.v1.Admin"]
-    {
+    // The answer must not tell a stranger that the keyspace `shop` does not exist.
+    for service in [
+        "",
+        "raftkv.v1.Kv",
+        "raftkv.v1.StateMachine",
+        "raftkv.v1.Objects",
+        "raftkv.v1.Admin",
+        "raftkv.v1.Workflows",
+        "raftkv.ks.shop.Order",
+    ] {
         // The health service may be a little behind.
         eventually("the health service to say so", Duration::from_secs(5), async || {
             let request = HealthCheckRequest { service: service.to_owned() };
@@ -66,8 +73,10 @@ async fn the_health_service_says_that_the_node_serves() {
         .await;
     }
     let request = HealthCheckRequest { service: "nobody".to_owned() };
-    let status = health.check(request).await.unwrap_err();
+    let status = health.check(request.clone()).await.unwrap_err();
     assert_eq!(status.code(), Code::NotFound);
+    let first = health.watch(request).await.unwrap().into_inner().message().await.unwrap();
+    assert_eq!(first.unwrap().status(), ServingStatus::ServiceUnknown);
     for path in ["/healthz", "/readyz"] {
         assert_eq!(node.http().get(path).unwrap().status, 200, "{path}");
     }

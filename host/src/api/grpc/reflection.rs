@@ -43,6 +43,11 @@ static OWN: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(&sets.concat()[..]).expect("the compiled descriptors are valid")
 });
 
+/// Whether this is the full name of one of the node's own services.
+pub(super) fn is_own_service(name: &str) -> bool {
+    OWN.get_service_by_name(name).is_some()
+}
+
 /// Adds both versions, whose messages are alike. There are no `parts` before bootstrap.
 pub(super) fn add_to(router: Router, parts: Option<&Arc<Parts>>) -> Router {
     ["v1", "v1alpha"].into_iter().fold(router, |router, version| {
