@@ -1,15 +1,16 @@
-//! nginx and HAProxy before a cluster: with their defaults, and with the settings of `docs/health.md`.
+//! nginx, HAProxy and Envoy before a cluster: with their defaults, and with the settings of `docs/health.md`.
 
 use std::{
     fs,
     net::{SocketAddr, TcpStream},
     process::{Child, Command},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use raft_kv_client::RaftKVClient;
+use raft_kv_proto::{message, v1::WatchRequest};
 use raft_kv_tests::{
-    ClusterOptions, NodeOptions, ReservedPort, cli, eventually, http, wait_for, workspace,
+    ClusterOptions, NodeOptions, ReservedPort, cli, eventually, grpc, http, wait_for, workspace,
 };
 use tempfile::TempDir;
 
@@ -29,14 +30,19 @@ impl Proxy {
     fn start(program: &str, settings: &str, nodes: &[SocketAddr]) -> Self {
         let (folder, ports) = (TempDir::new().unwrap(), [(); 2].map(|()| ReservedPort::take()));
         let [http, second] = ports.each_ref().map(ReservedPort::address);
+        let for_envoy = |at: &SocketAddr| format!("{}, port_value: {}", at.ip(), at.port());
         let mut settings = (settings.replace(" :8080", &format!(" {http}")))
             .replace("listen 8080", &format!("listen {http}"))
-            .replace("listen 8081", &format!("listen {second}"));
+            .replace("listen 8081", &format!("listen {second}"))
+            .replace("0.0.0.0, port_value: 8080", &for_envoy(&http));
         for (number, node) in (1..).zip(nodes) {
             settings = settings.replace(&format!("10.0.0.{number}:5001"), &node.to_string());
+            settings =
+                settings.replace(&format!("10.0.0.{number}, port_value: 5001"), &for_envoy(node));
         }
         assert!(!settings.contains("10.0.0."), "{settings}");
-        let (file, mut command) = (folder.path().join("settings"), Command::new(program));
+        // Envoy tells the format by the name.
+        let (file, mut command) = (folder.path().join("settings.yaml"), Command::new(program));
         let grpc = if program == "nginx" {
             let kinds = ["client_body", "proxy", "fastcgi", "scgi", "uwsgi"];
             let folders = kinds.map(|kind| format!("{kind}_temp_path {kind};")).join(" ");
@@ -46,6 +52,9 @@ impl Proxy {
             );
             command.arg("-p").arg(folder.path()).arg("-c");
             second
+        } else if program == "envoy" {
+            command.args(["--disable-hot-restart", "--concurrency", "1", "-l", "error", "-c"]);
+            http
         } else {
             command.args(["-db", "-n", "100", "-f"]);
             http
@@ -108,8 +117,18 @@ impl Drop for Proxy {
 
 fn documented(program: &str) -> String {
     let page = fs::read_to_string(workspace().join("docs/health.md")).unwrap();
-    let (_, block) = page.split_once(&format!("```{program}\n")).unwrap();
+    let language = if program == "envoy" { "yaml" } else { program };
+    let (_, block) = page.split_once(&format!("```{language}\n")).unwrap();
     block.split_once("```").unwrap().0.to_owned()
+}
+
+/// `make test-tools` cannot install it, since neither Debian nor conda-forge has it.
+fn has_envoy() -> bool {
+    let is_there = Command::new("envoy").arg("--version").output().is_ok();
+    if !is_there {
+        eprintln!("skipped: the settings for Envoy are tested only with envoy on the PATH");
+    }
+    is_there
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -154,7 +173,7 @@ async fn clients_that_reach_only_a_proxy_with_its_defaults_are_served() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs other tools: make test-tools"]
 async fn the_documented_proxies_carry_the_largest_values_and_outlive_a_node() {
-    for program in ["nginx", "haproxy"] {
+    for program in ["nginx", "haproxy"].into_iter().chain(has_envoy().then_some("envoy")) {
         let node = NodeOptions::new().shards(2).arg("--allowed-hosts=kv.example");
         let mut cluster = ClusterOptions::new().node(node).start();
         let nodes = [0, 1, 2].map(|place| cluster.node(place).address());
@@ -202,5 +221,32 @@ fn the_default_checks_of_haproxy_select_the_ready_node() {
             let is_served = |_| proxy.request("GET", "/status", "localhost", b"").status == 200;
             (0..4).all(is_served).then_some(())
         });
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs other tools: make test-tools"]
+async fn the_documented_envoy_selects_the_ready_node_and_lets_a_stream_last() {
+    if !has_envoy() {
+        return;
+    }
+    let mut waiting = ClusterOptions::new().create();
+    waiting.launch(0);
+    let ready = NodeOptions::new().shards(1).start();
+    wait_for("the waiting node", SOON, || waiting.node(0).is_listening().then_some(()));
+    let closed = ReservedPort::take();
+    let nodes = [waiting.node(0).address(), ready.address(), closed.address()];
+    let proxy = Proxy::start("envoy", &documented("envoy"), &nodes);
+    wait_for("gRPC's health checks to select a node", SOON, || {
+        let is_served = |_| proxy.request("GET", "/status", "localhost", b"").status == 200;
+        (0..6).all(is_served).then_some(())
+    });
+
+    let mut kv = grpc::kv(grpc::connect(format!("http://{}", proxy.grpc)).await);
+    let watch = message!(WatchRequest { key: "k".into(), progress_ms: 1000 });
+    let (mut marks, opened) = (kv.watch(watch).await.unwrap().into_inner(), Instant::now());
+    // Envoy's default ends it after 15 s.
+    while opened.elapsed() < Duration::from_secs(17) {
+        marks.message().await.unwrap().unwrap();
     }
 }
