@@ -9,6 +9,7 @@ pub(crate) mod audit;
 mod auth;
 mod batch;
 mod class;
+mod compression;
 mod conform;
 mod connection;
 mod event_source;

@@ -1,6 +1,7 @@
 """Runs the steps of a scenario through the stubs of a client. README.md describes the format."""
 
 import json
+import os
 import sys
 
 import grpc
@@ -96,7 +97,8 @@ def main(client_class):
     # Values can be longer than the 4 MiB that gRPC receives by default.
     options = [("grpc.max_receive_message_length", 72 << 20), ("grpc.enable_http_proxy", 0)]
     saved, failures = {}, 0
-    with grpc.insecure_channel(address, options) as channel:
+    compression = grpc.Compression[os.environ.get("COMPRESSION", "NoCompression")]
+    with grpc.insecure_channel(address, options, compression) as channel:
         client = client_class(channel)
         for step in steps:
             step = resolve(step, saved)

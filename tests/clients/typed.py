@@ -74,6 +74,7 @@ for tags in [[], ["ü"] * 5000]:
     order = {"payment": {"card": {"digits": "42"}}, "tags": tags, "extra_json": '{"a":[1]}'}
     request = old.EchoRequest(key="k", order={"size": "ORDER_SIZE_LARGE", **order}, stale=True)
     assert till.Echo(request).result == request.order
+assert till.Echo(request, compression=grpc.Compression.Gzip).result == request.order
 named = stubs.StockStub(channel(ROOT)).Name(old.StockNameRequest(key="k", key_2="tea"))
 assert named.result == "tea"
 fails(StatusCode.ALREADY_EXISTS, "no refunds", till.Add, old.AddRequest(key="k", amount=-1))

@@ -27,6 +27,7 @@ use super::{
     auth::{self, Auth, Gate, GuardedRequest, Pass},
     batch::Admitted,
     class::{Class, Kind},
+    compression::{self, Compressed, Gzip},
     conform,
     connection::Guest,
     event_source::EventSource,
@@ -149,7 +150,11 @@ impl Visitor {
         let class = Class::of(&request);
         let source = EventSource::of(class, &request);
         let cors = self.entrance.auth.web().and_then(|web| web.cors(&request));
+        let gzip = Gzip::of(class, &request, self.entrance.stage.member());
         let mut answer = self.answer(class, request, handlers);
+        if let Some(gzip) = gzip {
+            answer = gzip.around(answer);
+        }
         if let Some(cors) = cors {
             answer = cors.around(answer);
         }
@@ -196,12 +201,14 @@ impl Visitor {
         };
         let batch = (class.kind == Kind::Batch)
             .then(|| (Admitted::new(self, &head, &keyspace), handlers.clone()));
+        let is_compressed = head.extensions().get::<Compressed>().is_some();
         let request = head.map(|()| Body::new(GuardedRequest::new(body, pass.clone())));
         let member = self.entrance.stage.member();
         let select = |request| keyspace.serve(class, member, request, handlers);
         let handle = |request| traced::serve(class, request, select);
         let receive = |request| self.entrance.room.serve(class, ticket, request, handle);
         let answer = auth::guard(class, pass, charge.serve(request, receive));
+        let answer = if is_compressed { compression::advertise(answer) } else { answer };
         let answer = match line {
             Some(line) => line.around(answer),
             None => answer,
@@ -259,6 +266,7 @@ impl Visitor {
             head.extensions_mut().insert(pass.clone());
         }
         conform::check(class, head)?;
+        compression::check(class, head, stage.member())?;
         let ticket = room.check(class, self.address.ip(), || keyspace.tenant(stage.member()))?;
         let call = if class.may_be_shed() { self.share.admit(room)? } else { None };
         Ok((pass, charge, ticket, call))

@@ -12,6 +12,7 @@ mod batch;
 mod bounds;
 mod command_line;
 mod compare_and_put;
+mod compression;
 mod conformance;
 mod console;
 mod doors;

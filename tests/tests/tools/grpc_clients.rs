@@ -37,6 +37,15 @@ fn a_python_client_made_from_reflection_passes_the_scenario() {
 
 #[test]
 #[ignore = "needs other tools: make test-tools"]
+fn a_python_client_that_compresses_passes_the_scenario() {
+    for compression in ["Gzip", "Deflate"] {
+        let mut client = program("python3");
+        assert_passes(client.env("COMPRESSION", compression).arg("tests/clients/reflected.py"));
+    }
+}
+
+#[test]
+#[ignore = "needs other tools: make test-tools"]
 fn a_python_client_generated_by_protoc_passes_the_scenario() {
     let generated = tempfile::tempdir().unwrap();
     let folder = generated.path().display();

@@ -2,7 +2,8 @@
 //!
 //! Tonic has one buffer for each direction of a stream, and neither ever shrinks: an idle pipeline would keep
 //! the memory of its largest request and of its largest answer. Here each message and each frame owns its
-//! memory, and an idle stream has none. The format is in gRPC's `PROTOCOL-HTTP2.md`; compression is not offered.
+//! memory, and an idle stream has none. The format is in gRPC's `PROTOCOL-HTTP2.md`. The entrance has inflated
+//! the compressed messages.
 
 use std::{
     convert::Infallible,
@@ -82,7 +83,9 @@ impl<U> Messages<U> {
             return Ok(None);
         };
         match message_length(prefix) {
-            _ if prefix[0] != 0 => Err(Status::unimplemented("send messages uncompressed")),
+            _ if prefix[0] != 0 => Err(Status::internal(
+                "the message's flag must be 0, or 1 in a call that has a grpc-encoding",
+            )),
             length if length > self.limit => Err((self.oversized)(self.limit)),
             length => Ok(Some(PREFIX_BYTES + length)),
         }
@@ -215,7 +218,7 @@ mod tests {
         let cases: [(&[u8], Code); 5] = [
             (&[0, 0, 0], Code::Internal),
             (&[0, 0, 0, 0, 2, 10], Code::Internal),
-            (&[1, 0, 0, 0, 0], Code::Unimplemented),
+            (&[1, 0, 0, 0, 0], Code::Internal),
             (&[0, 0, 0, 0, 1, 255], Code::Internal),
             (&[0, 0, 0, 2, 0], Code::InvalidArgument),
         ];

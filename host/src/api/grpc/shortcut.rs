@@ -1,7 +1,7 @@
 //! Takes the usual call for one key straight to its handler.
 //!
-//! axum's routing and tonic's streaming machinery cost more than a get does. A call whose message is short,
-//! uncompressed and arrives in one piece needs neither. Every other request goes to the router as it came,
+//! axum's routing and tonic's streaming machinery cost more than a get does. A call whose message is short
+//! and arrives in one piece needs neither. Every other request goes to the router as it came,
 //! so malformed calls are refused in one place.
 //!
 //! Invariants:
@@ -102,7 +102,7 @@ impl Service<Request<Body>> for Shortcut {
             return Either::Right(typed::serve(Arc::clone(parts), request).map(Ok).boxed());
         }
         let router = &mut self.router;
-        let Some(api) = self.api.as_ref().filter(|_| is_plain(&request)) else {
+        let Some(api) = self.api.as_ref().filter(|_| request.method() == Method::POST) else {
             return Either::Left(router.call(request));
         };
         Either::Right(match request.uri().path() {
@@ -115,12 +115,6 @@ impl Service<Request<Body>> for Shortcut {
             _ => return Either::Left(router.call(request)),
         })
     }
-}
-
-/// Whether the head of a request is that of a call without compression.
-fn is_plain(request: &Request<Body>) -> bool {
-    request.method() == Method::POST
-        && request.headers().get("grpc-encoding").is_none_or(|encoding| encoding == "identity")
 }
 
 /// Answers a call with `handler`, or leaves it to `router` if its first piece is not its message.
@@ -200,14 +194,5 @@ mod tests {
         for other in [compressed, piece.repeat(2), vec![0, 0, 0, 0, 1, 255]] {
             assert_eq!(read(&other, 100), None, "{other:?}");
         }
-    }
-
-    #[test]
-    fn a_call_that_announces_compression_takes_no_shortcut() {
-        let call = |encoding: &str| {
-            Request::post("/").header("grpc-encoding", encoding).body(Body::empty()).unwrap()
-        };
-        assert!(is_plain(&call("identity")));
-        assert!(!is_plain(&call("gzip")));
     }
 }

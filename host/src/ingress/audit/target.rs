@@ -74,10 +74,11 @@ impl Target {
         }))
     }
 
-    /// None unless a whole message has arrived.
+    /// None unless a whole, uncompressed message has arrived.
     pub(super) fn describe(&self) -> Option<String> {
         let kept = self.kept.lock();
-        let message = kept.get(PREFIX_BYTES..).filter(|message| !message.is_empty())?;
+        let message =
+            kept.get(PREFIX_BYTES..).filter(|message| !message.is_empty() && kept[0] == 0)?;
         Some(match self.kind {
             Kind::Named(noun) => {
                 format!("{noun} {}", Named::decode(message).ok()?.names.join(", "))

@@ -7,6 +7,7 @@
 //! none of the clients' permits ("places"). Watches and waiting queries are long-lived, so they
 //! have separate permits.
 
+mod inflater;
 mod unread;
 
 use std::{
@@ -38,9 +39,11 @@ use super::{
 };
 use crate::ingress::{
     class::{Class, Framing, Kind},
+    compression::Compressed,
     refusal::{Refusal, drain, status::status_of},
     stack::{Answer, Answering, holding},
 };
+use inflater::Inflater;
 use unread::{Declared, Progress, Unread};
 
 /// Bytes of a single-message body beyond this are read only to be discarded.
@@ -183,13 +186,18 @@ impl Room {
             has_message: false,
             free_bytes: if place.is_some() { 0 } else { FREE_BYTES },
             is_stream: class.rests(),
+            keeps_room: false,
             held: 0,
             turn: None,
             come: 0,
             waited: Duration::ZERO,
             progress: if is_withheld { Progress::Withheld } else { Progress::Coming },
         };
-        let answer = next(request.map(|body| arriving.watch(body)));
+        let compressed = request.extensions_mut().remove::<Compressed>();
+        let answer = next(request.map(|body| match compressed {
+            Some(call) => Inflater::wrap(arriving, body, call),
+            None => arriving.watch(body),
+        }));
         if class.kind == Kind::HealthCheck {
             return Box::pin(check_health(Arc::clone(self), answer, class));
         }
@@ -259,6 +267,8 @@ struct Arriving {
     free_bytes: usize,
     /// Whether the body may be idle indefinitely between messages.
     is_stream: bool,
+    /// Whether a stream's complete message keeps its room, until the [`Inflater`] has handed it over.
+    keeps_room: bool,
     /// Bytes taken from the budget.
     held: usize,
     /// Lets the stream exceed the budget until its current message is complete.
@@ -300,10 +310,7 @@ impl Arriving {
             while let Some(more) = self.receive(body).await {
                 match more {
                     Ok(more) if more.is_empty() => {}
-                    Ok(_) => {
-                        let status = Status::invalid_argument("the call takes only one message");
-                        return Some(Err(status.into()));
-                    }
+                    Ok(_) => return Some(Err(second_message().into())),
                     Err(error) => return Some(Err(error)),
                 }
             }
@@ -379,6 +386,9 @@ impl Arriving {
                 self.has_message |= has_ended;
                 if has_ended && self.is_stream {
                     (self.come, self.waited) = (messages.held, Duration::ZERO);
+                    if self.keeps_room {
+                        return Ok(());
+                    }
                     self.turn = None;
                 }
                 match self.sequel {
@@ -388,6 +398,11 @@ impl Arriving {
             }
             None => LARGEST_BODY.min(self.come),
         };
+        self.hold(held).await
+    }
+
+    /// Takes bytes from the budget, or gives some back, so that the request has `held`.
+    async fn hold(&mut self, held: usize) -> Result<(), Status> {
         if held <= self.held {
             self.room.bytes.add_permits(self.held - held);
             self.held = held;
@@ -442,6 +457,10 @@ impl Drop for Arriving {
     fn drop(&mut self) {
         self.room.bytes.add_permits(self.held);
     }
+}
+
+fn second_message() -> Status {
+    Status::invalid_argument("the call takes only one message")
 }
 
 /// A compression flag and a length, big endian, precede each message.

@@ -11,7 +11,7 @@ const PIPELINE: &str = "/raftkv.v1.StateMachine/Pipeline";
 const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
 const HEALTH_WATCH: &str = "/grpc.health.v1.Health/Watch";
 
-fn room(bytes: usize) -> Arc<Room> {
+pub(super) fn room(bytes: usize) -> Arc<Room> {
     let places = || Arc::new(Semaphore::new(9));
     let bytes = Semaphore::new(bytes);
     let silence = Duration::from_millis(100);
@@ -33,7 +33,7 @@ fn room(bytes: usize) -> Arc<Room> {
     })
 }
 
-fn arriving(room: &Arc<Room>, is_grpc: bool, is_stream: bool) -> Arriving {
+pub(super) fn arriving(room: &Arc<Room>, is_grpc: bool, is_stream: bool) -> Arriving {
     let place = Arc::clone(&room.requests).try_acquire_owned().unwrap();
     Arriving {
         paced_since: None,
@@ -44,6 +44,7 @@ fn arriving(room: &Arc<Room>, is_grpc: bool, is_stream: bool) -> Arriving {
         has_message: false,
         free_bytes: 0,
         is_stream,
+        keeps_room: false,
         held: 0,
         turn: None,
         come: 0,
