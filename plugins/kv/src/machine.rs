@@ -52,8 +52,8 @@ impl StateMachine for KeyValue {
     #[inline(always)]
     fn apply(context: &Context<'_>, command: &[u8]) -> Result<Response, Failure> {
         match Put::decode_plain(command) {
-            Some(put) => self::put(context, &put),
-            None => apply_any(context, command),
+            Some(put) if !expiry::has_due_entry(context) => set(context, put.key, put.value, None),
+            _ => apply_any(context, command),
         }
     }
 
@@ -93,37 +93,83 @@ fn write(
     expiry: &mut Expiry,
     command: &Command<'_>,
 ) -> Result<Response, Failure> {
-    match command {
-        Command::Put(put) => {
-            let response = self::put(context, put)?;
-            if let Some(ends_ms) = deadline(context, put) {
-                expiry.note(context, put.key, ends_ms)?;
+    match *command {
+        Command::Put(Put { key, value, expected, ttl_ms }) => {
+            if expected.is_some() || expiry.may_have_ended(context, key) {
+                read_replaced(context, expiry, key, expected)?;
+            }
+            let ends_ms = deadline(context, ttl_ms);
+            let response = set(context, key, value, ends_ms)?;
+            if let Some(ends_ms) = ends_ms {
+                expiry.note(context, key, ends_ms)?;
             }
             Ok(response)
         }
-        Command::Delete { key, expected } => delete(context, expiry, key, *expected),
-        Command::Increment { key, delta } => number::increment(context, key, *delta),
+        Command::PutKeepingTtl { key, value, expected } => {
+            put_keeping_ttl(context, expiry, (key, value), expected)
+        }
+        Command::Delete { key, expected } => delete(context, expiry, key, expected),
+        Command::Increment { key, delta } => number::increment(context, expiry, key, (delta, None)),
+        Command::IncrementWithTtl { key, delta, ttl_ms } => {
+            number::increment(context, expiry, key, (delta, Some(ttl_ms)))
+        }
         Command::Atomic(_) => unreachable!("an atomic command is none of one key"),
     }
 }
 
-#[inline(always)]
-fn put(context: &Context<'_>, put: &Put<'_>) -> Result<Response, Failure> {
-    check_key(put.key)?;
-    if put.value.len() > MAX_VALUE_LEN - MAX_HEADER_LEN {
-        return Err(too_long("value", put.value.len()));
+#[inline(never)]
+fn put_keeping_ttl(
+    context: &Context<'_>,
+    expiry: &mut Expiry,
+    (key, value): (&[u8], &[u8]),
+    expected: Option<u64>,
+) -> Result<Response, Failure> {
+    // The expiry index already has this deadline.
+    let ends_ms = read_replaced(context, expiry, key, expected)?;
+    set(context, key, value, ends_ms)
+}
+
+/// Reads the value that a put replaces, and checks its version. Returns its deadline, if it is live.
+#[inline(never)]
+fn read_replaced(
+    context: &Context<'_>,
+    expiry: &mut Expiry,
+    key: &[u8],
+    expected: Option<u64>,
+) -> Result<Option<u64>, Failure> {
+    check_key(key)?;
+    let stored = context.get(key);
+    let live = match expiry.announce_if_over(context, key, stored.as_ref()) {
+        // A put without a condition also replaces a row of another plugin.
+        Err(_) if expected.is_none() => None,
+        found => found?,
+    };
+    if let Some(expected) = expected {
+        check_version(live.map_or(version::NONE, |value| value.version), expected)?;
     }
-    if let Some(expected) = put.expected {
-        check_version(context, put.key, expected)?;
+    Ok(live.and_then(|value| value.ends_ms))
+}
+
+/// Writes the value of a put, and answers with its version.
+#[inline(always)]
+fn set(
+    context: &Context<'_>,
+    key: &[u8],
+    bytes: &[u8],
+    ends_ms: Option<u64>,
+) -> Result<Response, Failure> {
+    check_key(key)?;
+    if bytes.len() > MAX_VALUE_LEN - MAX_HEADER_LEN {
+        return Err(too_long("value", bytes.len()));
     }
     let version = next_version(context)?;
-    store(context, put.key, &Value { version, ends_ms: deadline(context, put), bytes: put.value });
+    store(context, key, &Value { version, ends_ms, bytes });
     Ok(version.to_le_bytes().into())
 }
 
 #[inline(always)]
-fn deadline(context: &Context<'_>, put: &Put<'_>) -> Option<u64> {
-    put.ttl_ms.map(|ttl_ms| context.time_ms().saturating_add(ttl_ms))
+fn deadline(context: &Context<'_>, ttl_ms: Option<u64>) -> Option<u64> {
+    ttl_ms.map(|ttl_ms| context.time_ms().saturating_add(ttl_ms))
 }
 
 /// The version of this command's writes.
@@ -169,8 +215,8 @@ fn remove(context: &Context<'_>, key: &[u8], row: &Row<'_>) {
 }
 
 #[inline(never)]
-fn check_version(context: &QueryContext<'_>, key: &[u8], expected: u64) -> Result<(), Failure> {
-    let message = match found_version(context, key)? {
+fn check_version(found: u64, expected: u64) -> Result<(), Failure> {
+    let message = match found {
         found if found == expected => return Ok(()),
         version::NONE => format!("key does not exist, expected version {expected}"),
         found => format!("version is {found}, expected {expected}"),
@@ -202,7 +248,7 @@ fn delete(
 ) -> Result<Response, Failure> {
     check_key(key)?;
     if let Some(expected) = expected {
-        check_version(context, key, expected)?;
+        check_version(found_version(context, key)?, expected)?;
     }
     let stored = context.get(key);
     let row = stored.as_ref().and_then(|stored| Row::parse(stored).ok());

@@ -54,6 +54,8 @@ pub(crate) fn request_seeds() -> Seeds {
         Query::Expiring { until_ms: 9 }.encode(),
         Command::Delete { key, expected: Some(1) }.encode(),
         Command::Delete { key, expected: None }.encode(),
+        Command::IncrementWithTtl { key, delta: 1, ttl_ms: 2 }.encode(),
+        Command::PutKeepingTtl { key, value: b"1", expected: None }.encode(),
     ]
 }
 
@@ -104,9 +106,13 @@ fn answer(store: &mut TestHost<KeyValue>, request: &[u8]) -> Option<Vec<u8>> {
         (Ok(Query::Get { .. }), _) => protocol::decode_get(&response).is_ok(),
         (Ok(Query::Scan(_)), _) => ScanPage::decode(&response).is_ok(),
         (Ok(Query::Expiring { .. }), _) => protocol::decode_expiring(&response).is_ok(),
-        (_, Ok(Command::Put(_))) => protocol::decode_put(&response).is_ok(),
+        (_, Ok(Command::Put(_) | Command::PutKeepingTtl { .. })) => {
+            protocol::decode_put(&response).is_ok()
+        }
         (_, Ok(Command::Delete { .. })) => protocol::decode_delete(&response).is_ok(),
-        (_, Ok(Command::Increment { .. })) => protocol::decode_increment(&response).is_ok(),
+        (_, Ok(Command::Increment { .. } | Command::IncrementWithTtl { .. })) => {
+            protocol::decode_increment(&response).is_ok()
+        }
         (_, Ok(Command::Atomic(_))) => protocol::decode_atomic(&response).is_ok(),
         (Err(_), Err(_)) => false,
     };

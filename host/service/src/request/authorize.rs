@@ -1,7 +1,7 @@
 //! The check of a command or query against its caller's roles. Each one passes it before it is routed,
 //! be it alone, in a batch or in a pipeline.
 
-use raft_kv_plugin_kv::protocol::{AtomicOperation, Command, Put};
+use raft_kv_plugin_kv::protocol::{AtomicOperation, Command};
 use raft_kv_users::Role;
 
 use super::{RequestKind, RequestTerms};
@@ -47,11 +47,9 @@ fn check_atomic(caller: Caller, keyspace: &str, payload: &[u8]) -> Result<(), Se
         .try_for_each(|compare| caller.check_key(keyspace, Role::Read, compare.key))?;
     atomic.operations().try_for_each(|operation| match operation {
         AtomicOperation::Get { key } => caller.check_key(keyspace, Role::Read, key),
-        AtomicOperation::Write(
-            Command::Put(Put { key, .. })
-            | Command::Delete { key, .. }
-            | Command::Increment { key, .. },
-        ) => caller.check_key(keyspace, Role::Write, key),
-        AtomicOperation::Write(Command::Atomic(_)) => caller.check_opaque(keyspace, Role::Write),
+        AtomicOperation::Write(command) => match command.key() {
+            Some(key) => caller.check_key(keyspace, Role::Write, key),
+            None => caller.check_opaque(keyspace, Role::Write),
+        },
     })
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use raft_kv_peer::Forward;
-use raft_kv_plugin_kv::protocol::{Command as KvCommand, Put};
+use raft_kv_plugin_kv::protocol::Command as KvCommand;
 
 use super::{Answered, Asked, Writes, is_disk_full};
 use crate::{
@@ -102,12 +102,8 @@ fn worth_a_trial(Asked { commands, operations }: Asked<'_>) -> Vec<usize> {
             OperationKind::Increment => false,
             _ => return true,
         };
-        match KvCommand::decode(&commands[*place].payload) {
-            Ok(KvCommand::Put(Put { key, .. }) | KvCommand::Increment { key, .. }) => {
-                written.insert(key) && is_put
-            }
-            _ => false,
-        }
+        let key = KvCommand::decode(&commands[*place].payload).ok().and_then(|write| write.key());
+        key.is_some_and(|key| written.insert(key)) && is_put
     };
     (0..commands.len()).filter(is_worth).collect()
 }

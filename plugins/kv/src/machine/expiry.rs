@@ -2,13 +2,14 @@
 //!
 //! An expired value already counts as absent ([`Value::is_there`](super::Value::is_there)), so
 //! removing it only reclaims space and notifies watchers. Wakes do that ([`sweep()`]), and puts
-//! help with a [`backlog`].
+//! help with a [`backlog`]. A write that replaces an expired value notifies the watchers itself.
 //!
 //! Invariants:
 //! - Each value with a TTL has an entry at its deadline.
 //! - A key has at most one entry, which its pointer names ([`rows`]). The value could not name it: a put
-//!   without a TTL does not read what it replaces. Such a put leaves both rows until their deadline, or
-//!   until the key is deleted or gets a TTL again.
+//!   without a TTL does not read a live value that it replaces. Such a put leaves both rows until their
+//!   deadline, or until the key is deleted or gets a TTL again.
+//! - An expired value has one expire event, from the command that removes or replaces it.
 //! - The [`head`] is removed with the last entry.
 //! - A wake is set for the first entry, or earlier. The host sets one after an activation or a restore.
 
@@ -17,10 +18,14 @@ mod head;
 mod rows;
 mod sweep;
 
-use raft_kv_sdk::{Context, Failure, MAX_KEY_LEN, QueryContext};
+use raft_kv_sdk::{Buffer, Context, Failure, MAX_KEY_LEN, QueryContext};
 
-use super::row::Row;
-use crate::protocol::failure;
+use super::{
+    emit,
+    row::{Row, Value},
+};
+use crate::protocol::{EventKind, failure};
+pub(super) use head::has_due_entry;
 use head::{Census, Found, Head};
 pub(super) use rows::is_entry;
 use rows::{FIRST_KEY, HEADER_LEN, Place};
@@ -35,6 +40,10 @@ pub(super) struct Expiry {
     index: Option<Index>,
     /// The conditions and operations of an atomic command so far.
     pub(super) operations: usize,
+    /// Set once the head has shown that no value of the slot has expired.
+    is_none_due: bool,
+    /// The keys in the expire events of the command's writes.
+    announced_bytes: usize,
 }
 
 struct Index {
@@ -45,7 +54,7 @@ struct Index {
     has_moved: bool,
     /// The earliest deadline that the command has added.
     earliest_ms: Option<u64>,
-    /// The command's puts with a TTL.
+    /// The command's writes that set a deadline.
     puts: usize,
 }
 
@@ -58,6 +67,42 @@ impl Expiry {
                 Found::UsersValue => Head::uncounted(),
             })
         })
+    }
+
+    /// Whether a key may have an expired value. The index tells, since the value may be large or on the disk.
+    #[inline(always)]
+    pub(super) fn may_have_ended(&mut self, context: &Context<'_>, key: &[u8]) -> bool {
+        !self.is_none_due && self.may_be_due(context, key)
+    }
+
+    #[inline(never)]
+    fn may_be_due(&mut self, context: &Context<'_>, key: &[u8]) -> bool {
+        let head = &self.index(context).head;
+        let (is_due, census) = (head.is_due(context.time_ms()), head.census);
+        self.is_none_due = !is_due;
+        // A census has not given all keys their pointers yet.
+        is_due
+            && HEADER_LEN + key.len() <= MAX_KEY_LEN
+            && (census == Census::Running || rows::pointer_may_be_due(context, key))
+    }
+
+    /// Emits the expire event of the `stored` value if it has expired, and otherwise returns it. The
+    /// command must then replace the value, or fail.
+    #[inline(never)]
+    pub(super) fn announce_if_over<'a>(
+        &mut self,
+        context: &Context<'_>,
+        key: &[u8],
+        stored: Option<&'a Buffer>,
+    ) -> Result<Option<Value<'a>>, Failure> {
+        let Some(stored) = stored else { return Ok(None) };
+        let Some(value) = Row::parse(stored)?.users_value() else { return Ok(None) };
+        if value.is_there(context) {
+            return Ok(Some(value));
+        }
+        emit(context, key, &[EventKind::Expire as u8]);
+        self.announced_bytes += key.len();
+        Ok(None)
     }
 
     /// Notes the deadline of a key's value, in place of any earlier one.
@@ -105,7 +150,7 @@ impl Expiry {
         let Some(mut index) = self.index else { return Ok(()) };
         if let Some(earliest_ms) = index.earliest_ms {
             wake_after(context, earliest_ms);
-            index.catch_up(context, self.operations, bytes)?;
+            index.catch_up(context, self.operations, bytes + self.announced_bytes)?;
         }
         index.store(context);
         Ok(())

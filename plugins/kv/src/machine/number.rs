@@ -5,7 +5,7 @@ use std::io::Write as _;
 
 use raft_kv_sdk::{Buffer, Context, Failure, Response};
 
-use super::row::{Row, Value};
+use super::{Expiry, row::Value};
 use crate::protocol::failure;
 
 /// Longest decimal text of a number: nineteen digits and a sign.
@@ -14,19 +14,18 @@ const MAX_TEXT_LEN: usize = 20;
 /// The maximum bytes of a value that an error message quotes.
 const SHOWN_BYTES: usize = 40;
 
-/// Adds to a key's numeric value, which is 0 if absent. The deadline is kept.
+/// Adds to a key's numeric value, which is 0 if absent. A live key keeps its deadline or its lack of one, and a
+/// new key gets the TTL.
 #[inline(never)]
 pub(super) fn increment(
     context: &Context<'_>,
+    expiry: &mut Expiry,
     key: &[u8],
-    delta: i64,
+    (delta, ttl_ms): (i64, Option<u64>),
 ) -> Result<Response, Failure> {
     super::check_key(key)?;
     let stored = context.get(key);
-    let found = match &stored {
-        Some(stored) => Row::parse(stored)?.value.filter(|value| value.is_there(context)),
-        None => None,
-    };
+    let found = expiry.announce_if_over(context, key, stored.as_ref())?;
     let before = found.as_ref().map_or(Ok(0), |value| parse(value.bytes))?;
     let after = before.checked_add(delta).ok_or_else(|| {
         let message = format!("{before} and {delta} is more than a number of 64 bits can hold");
@@ -36,9 +35,12 @@ pub(super) fn increment(
     text.reserve(MAX_TEXT_LEN);
     write!(*text, "{after}").expect("a vector takes what is written");
     let version = super::next_version(context)?;
-    // The expiry index already has this deadline.
-    let ends_ms = found.and_then(|value| value.ends_ms);
+    let ends_ms = found.map_or_else(|| super::deadline(context, ttl_ms), |value| value.ends_ms);
     super::store(context, key, &Value { version, ends_ms, bytes: &text });
+    // The expiry index already has the deadline of a live key.
+    if let (None, Some(ends_ms)) = (found, ends_ms) {
+        expiry.note(context, key, ends_ms)?;
+    }
     Ok([version.to_le_bytes(), after.to_le_bytes()].as_flattened().into())
 }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::reader::Reader;
 use super::request::{GET, push_with_len};
 use super::response::{bool, end};
-use super::{Command, Malformed, Query};
+use super::{Command, Malformed, Put, Query};
 
 const EXISTS: u8 = 0;
 const HAS_VERSION: u8 = 1;
@@ -137,6 +137,9 @@ fn compare<'a>(reader: &mut Reader<'a>) -> Result<Compare<'a>, Malformed> {
 fn operation<'a>(reader: &mut Reader<'a>) -> Result<AtomicOperation<'a>, Malformed> {
     let len = reader.u32("length of an operation")?;
     let bytes = reader.bytes(len, "operation")?;
+    if let Some(put) = Put::decode_plain(bytes) {
+        return Ok(AtomicOperation::Write(Command::Put(put)));
+    }
     match bytes {
         [GET, key @ ..] => Ok(AtomicOperation::Get { key }),
         bytes => Command::decode_single(bytes).map(AtomicOperation::Write),

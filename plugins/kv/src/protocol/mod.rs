@@ -7,6 +7,8 @@
 //! | the same, if the key has a version | 3 | `expected u64`, key = rest |
 //! | [`Command::Increment`] | 4 | `delta i64`, key = rest |
 //! | [`Command::Atomic`] | 5 | `compares_len u32`, compares, operations = rest |
+//! | [`Command::IncrementWithTtl`] | 6 | `delta i64`, `ttl_ms u64`, key = rest |
+//! | [`Command::PutKeepingTtl`] | 7 | `flags u8` (bit 0: expected version present), [`expected u64`], `key_len u32`, key, value = rest |
 //! | [`Query::Get`] | 16 | key = rest |
 //! | [`Query::Scan`] | 17 | `flags u8` (bit 0: has after), `max_rows u32`, `max_bytes u32`, `prefix_len u32`, prefix, after = rest |
 //! | [`Query::Expiring`] | 18 | `until_ms u64` |
@@ -27,7 +29,7 @@
 //!
 //! Commands and queries are in the log and on the wire between nodes of different versions, so a
 //! tag or flag never changes its meaning. Version 0.1.0 of the plugin knows the tags 1, 2, 16 and
-//! 17, the first flag of each, and no version whose highest bit is set.
+//! 17, the first flag of each, and no version whose highest bit is set. The tags 6 and 7 require 0.5.3.
 
 mod atomic;
 mod event;

@@ -8,6 +8,8 @@ const DELETE: u8 = 2;
 const COMPARE_AND_DELETE: u8 = 3;
 const INCREMENT: u8 = 4;
 const ATOMIC: u8 = 5;
+const INCREMENT_WITH_TTL: u8 = 6;
+const PUT_KEEPING_TTL: u8 = 7;
 pub(super) const GET: u8 = 16;
 const SCAN: u8 = 17;
 const EXPIRING: u8 = 18;
@@ -42,6 +44,24 @@ pub enum Command<'a> {
     },
     /// An atomic batch of operations.
     Atomic(Atomic<'a>),
+    /// An increment that gives the key a TTL if it creates the key.
+    IncrementWithTtl {
+        /// The key.
+        key: &'a [u8],
+        /// The amount to add.
+        delta: i64,
+        /// A new key expires this many milliseconds after the replicated time of the increment.
+        ttl_ms: u64,
+    },
+    /// Sets a key. A live key keeps its deadline, and a new one has none.
+    PutKeepingTtl {
+        /// The key to set.
+        key: &'a [u8],
+        /// Its new value.
+        value: &'a [u8],
+        /// As [`Put::expected`].
+        expected: Option<u64>,
+    },
 }
 
 /// Sets a key, unconditionally or only if it has the expected version.
@@ -66,6 +86,24 @@ impl<'a> Put<'a> {
         let (key_len, rest) = rest.split_first_chunk()?;
         let (key, value) = rest.split_at_checked(u32::from_le_bytes(*key_len) as usize)?;
         Some(Self { key, value, expected: None, ttl_ms: None })
+    }
+
+    /// Decodes the bytes after the tag.
+    #[inline(always)]
+    fn decode(mut reader: Reader<'a>, known_flags: u8) -> Result<Self, Malformed> {
+        let flags = reader.u8("flags")?;
+        check_flags(flags, known_flags)?;
+        let expected = match flags & HAS_EXPECTED {
+            0 => None,
+            _ => Some(reader.u64("expected version")?),
+        };
+        let ttl_ms = match flags & HAS_TTL {
+            0 => None,
+            _ => Some(reader.u64("time to live")?),
+        };
+        let key_len = reader.u32("length of the key")?;
+        let key = reader.bytes(key_len, "key")?;
+        Ok(Self { key, value: reader.rest(), expected, ttl_ms })
     }
 }
 
@@ -101,6 +139,19 @@ pub struct Scan<'a> {
 }
 
 impl<'a> Command<'a> {
+    /// The key that it writes; `None` for an atomic command.
+    #[must_use]
+    pub const fn key(&self) -> Option<&'a [u8]> {
+        match *self {
+            Self::Put(Put { key, .. })
+            | Self::PutKeepingTtl { key, .. }
+            | Self::Delete { key, .. }
+            | Self::Increment { key, .. }
+            | Self::IncrementWithTtl { key, .. } => Some(key),
+            Self::Atomic(_) => None,
+        }
+    }
+
     /// Appends the command to `bytes`.
     ///
     /// # Panics
@@ -136,6 +187,17 @@ impl<'a> Command<'a> {
                 bytes.push(ATOMIC);
                 atomic.encode_into(bytes);
             }
+            Self::IncrementWithTtl { key, delta, ttl_ms } => {
+                bytes.push(INCREMENT_WITH_TTL);
+                bytes.extend_from_slice(&delta.to_le_bytes());
+                bytes.extend_from_slice(&ttl_ms.to_le_bytes());
+                bytes.extend_from_slice(key);
+            }
+            Self::PutKeepingTtl { key, value, expected } => {
+                let tag_at = bytes.len();
+                Self::Put(Put { key, value, expected, ttl_ms: None }).encode_into(bytes);
+                bytes[tag_at] = PUT_KEEPING_TTL;
+            }
         }
     }
 
@@ -153,6 +215,10 @@ impl<'a> Command<'a> {
                 1 + 8 + key.len()
             }
             Self::Atomic(atomic) => 1 + atomic.encoded_len(),
+            Self::IncrementWithTtl { key, .. } => 1 + 8 + 8 + key.len(),
+            &Self::PutKeepingTtl { key, value, expected } => {
+                Self::Put(Put { key, value, expected, ttl_ms: None }).encoded_len()
+            }
         }
     }
 
@@ -178,20 +244,10 @@ impl<'a> Command<'a> {
     pub(super) fn decode_single(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(bytes);
         match reader.u8("tag")? {
-            PUT => {
-                let flags = reader.u8("flags")?;
-                check_flags(flags, HAS_EXPECTED | HAS_TTL)?;
-                let expected = match flags & HAS_EXPECTED {
-                    0 => None,
-                    _ => Some(reader.u64("expected version")?),
-                };
-                let ttl_ms = match flags & HAS_TTL {
-                    0 => None,
-                    _ => Some(reader.u64("time to live")?),
-                };
-                let key_len = reader.u32("length of the key")?;
-                let key = reader.bytes(key_len, "key")?;
-                Ok(Self::Put(Put { key, value: reader.rest(), expected, ttl_ms }))
+            PUT => Put::decode(reader, HAS_EXPECTED | HAS_TTL).map(Self::Put),
+            PUT_KEEPING_TTL => {
+                let Put { key, value, expected, .. } = Put::decode(reader, HAS_EXPECTED)?;
+                Ok(Self::PutKeepingTtl { key, value, expected })
             }
             DELETE => Ok(Self::Delete { key: reader.rest(), expected: None }),
             COMPARE_AND_DELETE => {
@@ -201,6 +257,11 @@ impl<'a> Command<'a> {
             INCREMENT => {
                 let delta = reader.i64("number to add")?;
                 Ok(Self::Increment { key: reader.rest(), delta })
+            }
+            INCREMENT_WITH_TTL => {
+                let delta = reader.i64("number to add")?;
+                let ttl_ms = reader.u64("time to live")?;
+                Ok(Self::IncrementWithTtl { key: reader.rest(), delta, ttl_ms })
             }
             tag => Err(Malformed::UnknownTag(tag)),
         }

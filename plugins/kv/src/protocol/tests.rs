@@ -28,6 +28,18 @@ fn commands() -> Vec<(Command<'static>, &'static [u8])> {
         (Command::Delete { key: b"k\0\xff", expected: None }, b"\x02k\0\xff"),
         (Command::Delete { key: b"k", expected: Some(7) }, b"\x03\x07\0\0\0\0\0\0\0k"),
         (Command::Increment { key: b"k", delta: -2 }, b"\x04\xfe\xff\xff\xff\xff\xff\xff\xffk"),
+        (
+            Command::IncrementWithTtl { key: b"k", delta: 2, ttl_ms: 3 },
+            b"\x06\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0k",
+        ),
+        (
+            Command::PutKeepingTtl { key: b"k", value: b"v", expected: None },
+            b"\x07\x00\x01\0\0\0kv",
+        ),
+        (
+            Command::PutKeepingTtl { key: b"k", value: b"v", expected: Some(2) },
+            b"\x07\x01\x02\0\0\0\0\0\0\0\x01\0\0\0kv",
+        ),
     ]
 }
 
@@ -96,7 +108,7 @@ fn a_fixed_part_cut_short_is_named() {
 #[test]
 fn unknown_tags_and_flags_are_refused() {
     for tag in 0..=u8::MAX {
-        if !(1..=5).contains(&tag) {
+        if !(1..=7).contains(&tag) {
             assert_eq!(Command::decode(&[tag, 0]), Err(Malformed::UnknownTag(tag)));
         }
         if !(16..=18).contains(&tag) {
@@ -104,6 +116,7 @@ fn unknown_tags_and_flags_are_refused() {
         }
     }
     assert_eq!(Command::decode(b"\x01\x04\0\0\0\0"), Err(Malformed::UnknownFlags(4)));
+    assert_eq!(Command::decode(b"\x07\x02\0\0\0\0"), Err(Malformed::UnknownFlags(2)));
     assert_eq!(Query::decode(b"\x11\x81"), Err(Malformed::UnknownFlags(0x81)));
     let trailing = b"\x11\x00\x03\0\0\0\0\x04\0\0\x01\0\0\0pq";
     assert_eq!(Query::decode(trailing), Err(Malformed::Trailing("prefix")));

@@ -25,7 +25,7 @@ fn puts_remove_what_is_over_a_few_at_a_time() {
     store.set_time_ms(4 * SECOND);
     put_for(&mut store, b"x", b"", SECOND);
     assert_eq!(store.stored().len(), 64 - 6);
-    assert_eq!(take_expired(&mut store), [b"k\x00", b"k\x01"]);
+    assert_eq!(take_expired(&mut store), [&b"x"[..], b"k\x00", b"k\x01"]);
     put(&mut store, b"y", b"");
     assert_eq!(store.stored().len(), 64 - 6 + 1, "a put without a TTL does not pay");
     for _ in 0..9 {

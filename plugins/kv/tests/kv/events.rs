@@ -31,7 +31,29 @@ fn each_change_has_one_event_and_other_commands_have_none() {
     assert!(!delete(&mut store, b"deleted"));
     put(&mut store, b"replaced", b"w");
     run_for(&mut store, 100_000);
-    assert_eq!(take(&mut store), ["Expire deleted=", "Put replaced=w", "Expire n="]);
+    let events = ["Expire deleted=", "Expire replaced=", "Put replaced=w", "Expire n="];
+    assert_eq!(take(&mut store), events);
+}
+
+#[test]
+fn a_write_that_fails_leaves_the_expiry_to_the_wake() {
+    let mut store = Store::new();
+    let version = put_for(&mut store, b"k", b"v", 1000);
+    store.advance_ms(1000);
+    assert!(put_expecting(&mut store, (b"k", b"refused"), Some(version)).is_err());
+    assert_eq!(take(&mut store), ["Put k=v"]);
+    run_for(&mut store, 0);
+    assert_eq!(take(&mut store), ["Expire k="]);
+}
+
+#[test]
+fn the_empty_key_has_its_expiry_although_it_has_no_pointer() {
+    let mut store = Store::new();
+    put_for(&mut store, b"", b"v", 1000);
+    store.advance_ms(1000);
+    put(&mut store, b"", b"w");
+    run_for(&mut store, 100_000);
+    assert_eq!(take(&mut store), ["Put =v", "Expire =", "Put =w"]);
 }
 
 #[test]

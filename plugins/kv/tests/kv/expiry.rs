@@ -69,6 +69,47 @@ fn the_last_put_alone_decides_how_long_a_value_lives() {
 }
 
 #[test]
+fn a_put_can_keep_the_deadline_of_a_live_key_and_of_no_other() {
+    let keep = |store: &mut Store, key: &[u8], expected: Option<u64>| {
+        let put = Command::PutKeepingTtl { key, value: b"kept", expected };
+        store.apply(&put.encode()).map(drop).map_err(|failure| failure.code)
+    };
+    let mut store = Store::new();
+    let version = put_for(&mut store, b"live", b"v", SECOND);
+    put_for(&mut store, b"over", b"v", 400);
+    store.advance_ms(400);
+    assert_eq!(keep(&mut store, b"live", Some(version)), Ok(()));
+    assert_eq!(keep(&mut store, b"live", Some(version)), Err(failure::VERSION_MISMATCH));
+    assert_eq!(ttl_of(&mut store, b"live"), Some(600));
+    for key in [&b"over"[..], b"new"] {
+        assert_eq!(keep(&mut store, key, None), Ok(()));
+        assert_eq!(ttl_of(&mut store, key), None);
+    }
+    run_for(&mut store, 600);
+    assert_eq!(Vec::from_iter(store.stored().keys().cloned()), [&b"new"[..], b"over"]);
+}
+
+#[test]
+fn an_increment_sets_its_time_to_live_only_when_it_creates_the_key() {
+    let count = |store: &mut Store, key: &[u8]| {
+        let increment = Command::IncrementWithTtl { key, delta: 1, ttl_ms: SECOND };
+        store.apply(&increment.encode()).expect("it is a number");
+        (get(store, key).expect("it is there").1, ttl_of(store, key))
+    };
+    let mut store = Store::new();
+    for _ in 0..2 {
+        assert_eq!(count(&mut store, b"window"), (b"1".to_vec(), Some(SECOND)));
+        store.advance_ms(SECOND - 1);
+        assert_eq!(count(&mut store, b"window"), (b"2".to_vec(), Some(1)));
+        store.advance_ms(1);
+    }
+    run_for(&mut store, 0);
+    assert!(store.stored().is_empty());
+    put(&mut store, b"lasting", b"5");
+    assert_eq!(count(&mut store, b"lasting"), (b"6".to_vec(), None));
+}
+
+#[test]
 fn a_time_to_live_without_end_is_no_overflow() {
     let mut store = Store::new();
     store.set_time_ms(SECOND);

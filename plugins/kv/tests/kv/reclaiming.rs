@@ -1,9 +1,9 @@
 //! Rows grow with keys, not with writes, and none is left when the keys are gone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::common::{Store, activate, delete, entry, get, keys, put, put_for, run_for};
-use raft_kv_plugin_kv::protocol::{Atomic, AtomicOperation, Command, Put};
+use raft_kv_plugin_kv::protocol::{Atomic, AtomicOperation, Command, EventKind, Put, decode_event};
 
 const MONTH: u64 = 30 * 24 * 3_600_000;
 
@@ -98,37 +98,82 @@ fn what_version_0_3_leaves_after_a_rollback_is_reclaimed() {
     assert!(store.stored().is_empty());
 }
 
-/// Runs random writes of all kinds, alone and in atomic commands, against a model of the deadlines.
-/// Then deletes all keys.
+/// A model of the deadlines and the events.
+#[derive(Default)]
+struct Model {
+    live: BTreeMap<Vec<u8>, u64>,
+    /// The keys whose value has expired, and has had no event yet.
+    unannounced: BTreeSet<Vec<u8>>,
+    /// The events that the writes since the last check owe, in order.
+    owed: Vec<(EventKind, Vec<u8>)>,
+}
+
+impl Model {
+    fn pass_to(&mut self, now_ms: u64) {
+        let over = self.live.extract_if(.., |_, ends_ms| *ends_ms <= now_ms);
+        self.unannounced.extend(over.map(|(key, _)| key));
+    }
+
+    fn write(&mut self, command: &Command<'_>, now_ms: u64) {
+        let key = command.key().expect("it has one key").to_vec();
+        if self.unannounced.remove(&key) {
+            self.owed.push((EventKind::Expire, key.clone()));
+        }
+        let before = self.live.remove(&key);
+        let ends_ms = match *command {
+            Command::Delete { .. } => {
+                self.owed.extend(before.map(|_| (EventKind::Delete, key)));
+                return;
+            }
+            Command::Put(put) => now_ms.saturating_add(put.ttl_ms.unwrap_or(u64::MAX)),
+            Command::IncrementWithTtl { ttl_ms, .. } => {
+                before.unwrap_or(now_ms.saturating_add(ttl_ms))
+            }
+            _ => before.unwrap_or(u64::MAX),
+        };
+        self.live.insert(key.clone(), ends_ms);
+        self.owed.push((EventKind::Put, key));
+    }
+
+    /// Whether the store emitted the owed events, and after them only first expiries of other values.
+    fn accepts_events(&mut self, store: &mut Store) -> bool {
+        let mut events = store.take_events().into_iter().map(|event| {
+            let (kind, _) = decode_event(&event.data).expect("it is well-formed");
+            (kind, event.topic)
+        });
+        std::mem::take(&mut self.owed).into_iter().all(|owed| events.next() == Some(owed))
+            && events.all(|(kind, key)| kind == EventKind::Expire && self.unannounced.remove(&key))
+    }
+}
+
+/// Runs random writes of all kinds, alone and in atomic commands, against the model. Then deletes all keys.
 fn write_at_random(store: &mut Store, all: &[Vec<u8>], seed: u64, check: impl Fn(&mut Store)) {
     let mut state = seed;
     let mut below = |bound: usize| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (state >> 33) as usize % bound
     };
-    let mut model: BTreeMap<Vec<u8>, u64> =
-        keys(store).into_iter().map(|key| (key, MONTH)).collect();
+    // A user's value in a row of the index can hide an expiry from a put.
+    let keeps_out_of_index = all.iter().all(|key| key[0] != 0xff);
+    let live = keys(store).into_iter().map(|key| (key, MONTH)).collect();
+    let mut model = Model { live, ..Model::default() };
     for now_ms in (0..400).map(|step| step * 200) {
         store.set_time_ms(now_ms);
-        model.retain(|_, ends_ms| *ends_ms > now_ms);
+        model.pass_to(now_ms);
         let (mut operations, mut last, count) = (Vec::new(), Vec::new(), 1 + below(3));
         for _ in 0..count {
             let key = &all[below(all.len())];
             let ttl_ms = [None, Some(200), Some(3000), Some(MONTH), Some(u64::MAX)][below(5)];
-            let command = match below(5) {
-                0 => {
-                    model.remove(key);
-                    Command::Delete { key, expected: None }
-                }
-                1 => {
-                    model.entry(key.clone()).or_insert(u64::MAX);
-                    Command::Increment { key, delta: 1 }
-                }
-                _ => {
-                    model.insert(key.clone(), now_ms.saturating_add(ttl_ms.unwrap_or(u64::MAX)));
-                    Command::Put(Put { key, value: b"1", expected: None, ttl_ms })
-                }
+            let if_absent = !model.live.contains_key(key) && below(3) == 0;
+            let expected = if_absent.then_some(0);
+            let command = match (below(6), ttl_ms) {
+                (0, _) => Command::Delete { key, expected },
+                (1, None) => Command::Increment { key, delta: 1 },
+                (1, Some(ttl_ms)) => Command::IncrementWithTtl { key, delta: 1, ttl_ms },
+                (2, _) => Command::PutKeepingTtl { key, value: b"1", expected },
+                _ => Command::Put(Put { key, value: b"1", expected, ttl_ms }),
             };
+            model.write(&command, now_ms);
             last = command.encode();
             Atomic::push_operation(&mut operations, &AtomicOperation::Write(command));
         }
@@ -140,16 +185,19 @@ fn write_at_random(store: &mut Store, all: &[Vec<u8>], seed: u64, check: impl Fn
             store.set_fuel_limit(200_000);
             store.wake().expect("a wake succeeds, early or late");
         }
-        assert!(keys(store).iter().eq(model.keys()), "seed {seed} at {now_ms} ms");
+        assert!(keys(store).iter().eq(model.live.keys()), "seed {seed} at {now_ms} ms");
+        assert!(model.accepts_events(store) || !keeps_out_of_index, "seed {seed} at {now_ms} ms");
         check(store);
     }
     for key in all {
-        assert_eq!(delete(store, key), model.contains_key(key), "seed {seed}");
+        assert_eq!(delete(store, key), model.live.contains_key(key), "seed {seed}");
+        model.write(&Command::Delete { key, expected: None }, store.time_ms());
     }
+    assert!(model.accepts_events(store) || !keeps_out_of_index, "seed {seed}");
 }
 
 #[test]
-fn any_writes_keep_to_three_rows_a_key_and_leave_none() {
+fn any_writes_announce_each_expiry_once_keep_to_three_rows_a_key_and_leave_none() {
     let all: Vec<Vec<u8>> = (0..5).map(|key| vec![key]).collect();
     for seed in 0..20 {
         let mut store = Store::new();

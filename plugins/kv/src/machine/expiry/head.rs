@@ -13,7 +13,8 @@
 
 use raft_kv_sdk::{Buffer, Context};
 
-use super::rows::{FIRST_KEY, Hidden, Place};
+use super::rows::{FIRST_KEY, HEAD_KEY, Hidden, Place};
+use crate::machine::row::{NOBODYS, Row, Value};
 
 const CENSUS_AFTER_MS: u64 = 60_000;
 
@@ -42,6 +43,22 @@ pub(super) struct Head {
     pub(super) census: Census,
     next_ms: u64,
     next_key: Buffer,
+}
+
+/// Whether the slot may have an expired value. Each plain put asks, so this reads one row and no more.
+#[inline(always)]
+pub(in crate::machine) fn has_due_entry(context: &Context<'_>) -> bool {
+    let mut stored = Buffer::new();
+    context.get_into(&HEAD_KEY, &mut stored) && may_be_due(&stored, context.time_ms())
+}
+
+#[inline(never)]
+fn may_be_due(stored: &[u8], now_ms: u64) -> bool {
+    let head = match Row::parse(stored).ok().and_then(|row| row.value) {
+        Some(Value { version: NOBODYS, ends_ms: MARK, bytes }) => Head::decode(bytes),
+        _ => None,
+    };
+    head.is_none_or(|head| head.is_due(now_ms))
 }
 
 impl Head {
@@ -97,6 +114,11 @@ impl Head {
 
     pub(super) fn is_empty(&self) -> bool {
         self.entries == 0 && self.census != Census::Running
+    }
+
+    /// Whether an entry may be due.
+    pub(super) fn is_due(&self, now_ms: u64) -> bool {
+        self.census == Census::Running || self.next_ms <= now_ms
     }
 
     /// Whether an entry at this place is part of [`Head::entries`].

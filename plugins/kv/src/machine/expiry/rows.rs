@@ -24,6 +24,9 @@ pub(super) const HEADER_LEN: usize = PREFIX.len() + 8;
 /// Sorts before all other keys.
 pub(super) const FIRST_KEY: &[u8] = b"";
 
+/// The key of the head's row.
+pub(super) const HEAD_KEY: [u8; HEADER_LEN] = [0xff; HEADER_LEN];
+
 /// An entry's position in the index: its deadline and the user's key.
 pub(super) type Place<'a> = (u64, &'a [u8]);
 
@@ -89,6 +92,12 @@ pub(super) fn change_pointer(
         pointer.write(context, after, &[]);
     }
     pointer.ends_ms
+}
+
+/// Whether a key's pointer names a deadline that has passed, or the key cannot have a pointer.
+pub(super) fn pointer_may_be_due(context: &Context<'_>, key: &[u8]) -> bool {
+    let is_due = |pointer: Hidden| pointer.ends_ms.is_some_and(|ms| ms <= context.time_ms());
+    key == FIRST_KEY || Hidden::read(context, key).is_none_or(is_due)
 }
 
 /// A row that holds a hidden value, or is free for one.
