@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use raft_kv_peer::Network;
 use raft_kv_plugin_kv::protocol;
+use raft_kv_proto::FeatureLevel;
 
 use super::{
     CallOptions, Consistency, LocalNode, Moments, Once, Request, RequestKind, RequestTerms,
@@ -57,6 +58,35 @@ pub struct PutTerms {
     pub expected: Expected,
     /// Must not be 0; `None` if the key does not expire.
     pub ttl_ms: Option<u64>,
+    /// A live key keeps its deadline. It excludes `ttl_ms`.
+    pub keep_ttl: bool,
+}
+
+impl PutTerms {
+    fn command<'a>(self, key: &'a [u8], value: &'a [u8]) -> protocol::Command<'a> {
+        let (expected, ttl_ms) = (self.expected.version(), self.ttl_ms);
+        match self.keep_ttl {
+            true => protocol::Command::PutKeepingTtl { key, value, expected },
+            false => protocol::Command::Put(protocol::Put { key, value, expected, ttl_ms }),
+        }
+    }
+}
+
+/// Options of an increment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct IncrementTerms {
+    pub delta: i64,
+    /// The TTL of a key that the increment creates; it must not be 0.
+    pub ttl_ms: Option<u64>,
+}
+
+impl IncrementTerms {
+    fn command(self, key: &[u8]) -> protocol::Command<'_> {
+        match self.ttl_ms {
+            None => protocol::Command::Increment { key, delta: self.delta },
+            Some(ttl_ms) => protocol::Command::IncrementWithTtl { key, delta: self.delta, ttl_ms },
+        }
+    }
 }
 
 /// A number after an increment, and its version.
@@ -149,10 +179,10 @@ impl KvFront {
     pub async fn increment(
         &self,
         key: &[u8],
-        delta: i64,
+        terms: IncrementTerms,
         options: WriteOptions,
     ) -> Result<Number, ServiceError> {
-        let command = self.admission.admitted(self.increment_command(key, delta))?;
+        let command = self.admission.admitted(self.increment_command(key, terms))?;
         read_increment(&self.write(key, command, options, OperationKind::Increment).await?)
     }
 
@@ -174,11 +204,40 @@ impl KvFront {
         terms: PutTerms,
     ) -> Result<Bytes, ServiceError> {
         self.admission.check_key(key)?;
+        self.check_put(value, terms)?;
+        Ok(terms.command(key, value).encode().into())
+    }
+
+    fn check_put(&self, value: &Bytes, terms: PutTerms) -> Result<(), ServiceError> {
         self.admission.check_value(value)?;
+        match terms {
+            PutTerms { keep_ttl: false, ttl_ms, .. } => check_ttl(ttl_ms),
+            PutTerms { ttl_ms: None, .. } => self.check_level("a put that keeps the TTL"),
+            _ => {
+                let message =
+                    "a put either sets a TTL or keeps the key's: give only one of the two";
+                Err(ServiceError::invalid("keep_ttl", "without a TTL", message))
+            }
+        }
+    }
+
+    fn check_increment(&self, terms: IncrementTerms) -> Result<(), ServiceError> {
         check_ttl(terms.ttl_ms)?;
-        let PutTerms { expected, ttl_ms } = terms;
-        let put = protocol::Put { key, value, expected: expected.version(), ttl_ms };
-        Ok(protocol::Command::Put(put).encode().into())
+        terms.ttl_ms.map_or(Ok(()), |_| self.check_level("an increment with a TTL"))
+    }
+
+    /// A node of 0.3.0 drops the fields of a gRPC request that it does not know. So no node takes these
+    /// options while the cluster can have such a node, and no program comes to rely on them by then.
+    fn check_level(&self, what: &str) -> Result<(), ServiceError> {
+        let (level, needed) = (self.router.meta.level(), FeatureLevel::DEFAULTS);
+        if level >= needed {
+            return Ok(());
+        }
+        let message = format!(
+            "{what} requires feature level {needed}, and the cluster is at level {level}: upgrade \
+             all nodes, and run `raft-kv-client cluster raise-level`"
+        );
+        Err(ServiceError::Conflict { message })
     }
 
     fn delete_command(&self, key: &[u8], expected: Expected) -> Result<Bytes, ServiceError> {
@@ -187,9 +246,10 @@ impl KvFront {
         Ok(protocol::Command::Delete { key, expected }.encode().into())
     }
 
-    fn increment_command(&self, key: &[u8], delta: i64) -> Result<Bytes, ServiceError> {
+    fn increment_command(&self, key: &[u8], terms: IncrementTerms) -> Result<Bytes, ServiceError> {
         self.admission.check_key(key)?;
-        Ok(protocol::Command::Increment { key, delta }.encode().into())
+        self.check_increment(terms)?;
+        Ok(terms.command(key).encode().into())
     }
 
     fn get_request(&self, key: &[u8]) -> Result<Bytes, ServiceError> {

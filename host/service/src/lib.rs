@@ -92,8 +92,9 @@ pub use enforcement::{NodeAccess, UserDoubt};
 pub use error::{FailureKind, ServiceError};
 pub use inventory::{Entries, Entry, Inventory};
 pub use kv::{
-    AtomicReply, AtomicRequest, AtomicTransaction, Compare, Condition, Expected, KvFront, KvKind,
-    Number, Operation, OperationReply, Pair, PutTerms, ScanRequest, Scanner, Versioned,
+    AtomicReply, AtomicRequest, AtomicTransaction, Compare, Condition, Expected, IncrementTerms,
+    KvFront, KvKind, Number, Operation, OperationReply, Pair, PutTerms, ScanRequest, Scanner,
+    Versioned,
 };
 pub use live::{LiveFront, LiveOutcome, LiveUpdate, MAX_LIVE_RESULT_BYTES, Subscription};
 pub use meta_watch::MetaWatch;

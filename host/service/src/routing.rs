@@ -198,6 +198,11 @@ impl Routing {
         self.table.read().keyspaces.by_name.get(name).copied()
     }
 
+    /// The cluster's feature level, as far as this node knows.
+    pub fn feature_level(&self) -> u32 {
+        self.meta.level().number()
+    }
+
     /// Whether a keyspace may send to a destination, by this node's copy of meta.
     pub fn is_granted(&self, source: KeyspaceId, to: &raft_kv_topology::meta::Grantee) -> bool {
         self.meta.copy().grants().allow(source, to)

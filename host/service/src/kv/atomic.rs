@@ -10,9 +10,8 @@ use raft_kv_plugin_kv::protocol;
 use raft_kv_proto::slot_of;
 
 use super::{
-    Expected, KvFront, PutTerms,
+    Expected, KvFront,
     batch::{KvKind, Operation, OperationReply},
-    check_ttl,
 };
 use crate::{
     Consistency, KeyspaceId, Once, Request, RequestKind, RequestTerms, ServiceError, WriteOptions,
@@ -99,17 +98,16 @@ fn encode<'a>(
 
 /// Converts an operation for the plugin. Conditions and `once` are allowed only on the request.
 fn plain(operation: &Operation) -> Result<protocol::AtomicOperation<'_>, ServiceError> {
-    use protocol::{AtomicOperation, Command, Put};
+    use protocol::{AtomicOperation, Command};
     Ok(match operation {
         Operation::Put { key, value, terms, once: None } if terms.expected == Expected::Any => {
-            let PutTerms { ttl_ms, .. } = *terms;
-            AtomicOperation::Write(Command::Put(Put { key, value, expected: None, ttl_ms }))
+            AtomicOperation::Write(terms.command(key, value))
         }
         Operation::Delete { key, expected: Expected::Any, once: None } => {
             AtomicOperation::Write(Command::Delete { key, expected: None })
         }
-        Operation::Increment { key, delta, once: None } => {
-            AtomicOperation::Write(Command::Increment { key, delta: *delta })
+        Operation::Increment { key, terms, once: None } => {
+            AtomicOperation::Write(terms.command(key))
         }
         Operation::Get { key, consistency: Consistency::Linearizable } => {
             AtomicOperation::Get { key }
@@ -214,9 +212,10 @@ impl KvFront {
         }
         request.keys().try_for_each(|key| self.admission.check_key(key))?;
         for operation in &request.operations {
-            if let Operation::Put { value, terms, .. } = operation {
-                self.admission.check_value(value)?;
-                check_ttl(terms.ttl_ms)?;
+            match operation {
+                Operation::Put { value, terms, .. } => self.check_put(value, *terms)?,
+                Operation::Increment { terms, .. } => self.check_increment(*terms)?,
+                Operation::Get { .. } | Operation::Delete { .. } => {}
             }
         }
         let compared = request.compares.iter().map(|compare| compare.key.len()).sum::<usize>();
@@ -231,6 +230,7 @@ impl KvFront {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::PutTerms;
 
     fn put(key: &'static str) -> Operation {
         let (key, value) = (key.into(), Bytes::new());
@@ -246,7 +246,7 @@ mod tests {
         let with_ttl = Operation::Put { key: key.clone(), value: value.clone(), terms, once: None };
         assert!(plain(&with_ttl).is_ok());
         let expected = Expected::Version(7);
-        let terms = PutTerms { expected, ttl_ms: None };
+        let terms = PutTerms { expected, ..PutTerms::default() };
         let stale = Consistency::Stale;
         for operation in [
             Operation::Put { key: key.clone(), value, terms, once: None },

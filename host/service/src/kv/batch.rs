@@ -14,7 +14,8 @@ use bytes::Bytes;
 use raft_kv_common::bounds::Bound;
 
 use super::{
-    Expected, KvFront, Number, PutTerms, Versioned, read_delete, read_get, read_increment, read_put,
+    Expected, IncrementTerms, KvFront, Number, PutTerms, Versioned, read_delete, read_get,
+    read_increment, read_put,
 };
 use crate::{
     CallOptions, Consistency, Once, Request, RequestKind, RequestTerms, ServiceError,
@@ -48,7 +49,7 @@ pub enum Operation {
     /// Adds to a key's integer value.
     Increment {
         key: Bytes,
-        delta: i64,
+        terms: IncrementTerms,
         /// Deduplicates retries.
         once: Option<Once>,
     },
@@ -204,8 +205,8 @@ impl KvFront {
             Operation::Delete { key, expected, once } => {
                 (self.delete_command(key, *expected)?, RequestKind::Apply, *once)
             }
-            Operation::Increment { key, delta, once } => {
-                (self.increment_command(key, *delta)?, RequestKind::Apply, *once)
+            Operation::Increment { key, terms, once } => {
+                (self.increment_command(key, *terms)?, RequestKind::Apply, *once)
             }
         };
         Ok(Request { key, payload, terms: RequestTerms { kind, once, operation: operation_kind } })

@@ -11,7 +11,7 @@ use crate::{FailureKind, KeyspaceId, ServiceError, metrics::OperationKind};
 
 impl RequestRouter {
     /// Turns an older key-value store's rejection into an error that says what to do.
-    pub(super) fn explain(
+    pub(crate) fn explain(
         &self,
         error: &mut ServiceError,
         keyspace: KeyspaceId,
@@ -53,19 +53,20 @@ impl RequestRouter {
 }
 
 /// Whether a store refused a tag, flag or condition that it does not know. It has one code for all
-/// malformed commands, and an older store cannot be changed, so only its text tells.
+/// malformed commands, and an older store cannot be changed, so only its text tells. Later versions
+/// put a sentence before the reason.
 fn names_unknown_part(message: &str) -> bool {
-    message.starts_with("unknown ")
+    message.rsplit_once(": ").map_or(message, |(_, reason)| reason).starts_with("unknown ")
 }
 
 /// The feature that a store lacks if it rejects a well-formed operation. Every version has puts and
-/// deletes, so only their newer option can be missing.
+/// deletes, so only their newer options can be missing.
 fn newer_ability(operation: OperationKind) -> Option<&'static str> {
     match operation {
-        OperationKind::Put => Some("keep a value for a time to live"),
+        OperationKind::Put => Some("set or keep the time to live as this put asks"),
         OperationKind::Delete => Some("compare versions before it deletes"),
-        OperationKind::Increment => Some("increment numbers"),
-        OperationKind::Atomic => Some("carry out atomic requests"),
+        OperationKind::Increment => Some("carry out this increment"),
+        OperationKind::Atomic => Some("carry out this atomic request"),
         // Raw commands and queries are encoded by the caller.
         OperationKind::Get | OperationKind::Scan | OperationKind::Apply | OperationKind::Query => {
             None

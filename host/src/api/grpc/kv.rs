@@ -17,8 +17,9 @@ use raft_kv_proto::{
     },
 };
 use raft_kv_service::{
-    CallOptions, Consistency, Expected, KvFront, Number, Once, Operation, OperationReply, Pair,
-    PutTerms, ScanRequest, Scanner, ServiceError, Share, Versioned, WriteOptions,
+    CallOptions, Consistency, Expected, IncrementTerms, KvFront, Number, Once, Operation,
+    OperationReply, Pair, PutTerms, ScanRequest, Scanner, ServiceError, Share, Versioned,
+    WriteOptions,
 };
 use tokio::sync::mpsc::{self, error::SendTimeoutError};
 use tokio_stream::wrappers::ReceiverStream;
@@ -44,10 +45,9 @@ impl Kv for KvApi {
         request: Request<v1::PutRequest>,
     ) -> Result<Response<v1::PutResponse>, Status> {
         let call = call_of(&request);
-        let v1::PutRequest { key, value, expected_version, once: sent, ttl_ms, .. } =
-            request.into_inner();
+        let terms = put_terms(request.get_ref());
+        let v1::PutRequest { key, value, once: sent, .. } = request.into_inner();
         let write = WriteOptions { call, once: once(sent) };
-        let terms = PutTerms { expected: expected(expected_version), ttl_ms };
         let put = self.kv.put(&key, &value, terms, write);
         let version = put.await.map_err(status_of)?;
         Ok(Response::new(message!(v1::PutResponse { version })))
@@ -81,9 +81,10 @@ impl Kv for KvApi {
         request: Request<v1::IncrementRequest>,
     ) -> Result<Response<v1::IncrementResponse>, Status> {
         let call = call_of(&request);
-        let v1::IncrementRequest { key, delta, once: sent, .. } = request.into_inner();
+        let v1::IncrementRequest { key, delta, once: sent, ttl_ms, .. } = request.into_inner();
         let write = WriteOptions { call, once: once(sent) };
-        let number = self.kv.increment(&key, delta, write).await.map_err(status_of)?;
+        let terms = IncrementTerms { delta, ttl_ms };
+        let number = self.kv.increment(&key, terms, write).await.map_err(status_of)?;
         Ok(Response::new(increment_response(number)))
     }
 
@@ -213,7 +214,12 @@ pub(super) fn once(once: Option<v1::Once>) -> Option<Once> {
     })
 }
 
-pub(super) fn expected(version: Option<u64>) -> Expected {
+pub(super) fn put_terms(request: &v1::PutRequest) -> PutTerms {
+    let &v1::PutRequest { expected_version, ttl_ms, keep_ttl, .. } = request;
+    PutTerms { expected: expected(expected_version), ttl_ms, keep_ttl }
+}
+
+fn expected(version: Option<u64>) -> Expected {
     version.map_or(Expected::Any, Expected::Version)
 }
 
@@ -245,8 +251,8 @@ pub(super) fn operation(place: usize, operation: v1::Operation) -> Result<Operat
 }
 
 fn put(request: v1::PutRequest) -> Operation {
-    let v1::PutRequest { key, value, expected_version, once: sent, ttl_ms, .. } = request;
-    let terms = PutTerms { expected: expected(expected_version), ttl_ms };
+    let terms = put_terms(&request);
+    let v1::PutRequest { key, value, once: sent, .. } = request;
     Operation::Put { key, value, terms, once: once(sent) }
 }
 
@@ -261,8 +267,8 @@ pub(super) fn delete(request: v1::DeleteRequest) -> Operation {
 }
 
 pub(super) fn increment(request: v1::IncrementRequest) -> Operation {
-    let v1::IncrementRequest { key, delta, once: sent, .. } = request;
-    Operation::Increment { key, delta, once: once(sent) }
+    let v1::IncrementRequest { key, delta, once: sent, ttl_ms, .. } = request;
+    Operation::Increment { key, terms: IncrementTerms { delta, ttl_ms }, once: once(sent) }
 }
 
 fn operation_result(reply: Result<OperationReply, ServiceError>) -> v1::OperationResult {

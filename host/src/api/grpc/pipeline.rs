@@ -32,7 +32,7 @@ use raft_kv_proto::{
 };
 use raft_kv_service::{
     AtomicReply, AtomicTransaction, CallOptions, KvFront, KvKind, Operation, OperationReply,
-    PutTerms, RequestKind, ServiceError, ShardRequests,
+    RequestKind, ServiceError, ShardRequests,
 };
 use tokio::{
     sync::mpsc,
@@ -44,7 +44,7 @@ use tonic::{Status, metadata::MetadataMap};
 use super::{
     atomic, call_of,
     framing::{self, Messages},
-    kv::{consistency, delete, expected, get, get_response, increment, increment_response, once},
+    kv::{consistency, delete, get, get_response, increment, increment_response, once, put_terms},
     status::{node_unavailable, operation_error},
     until,
 };
@@ -409,8 +409,8 @@ fn parse(
     };
     Some(match request {
         Some(ProtoRequest::Put(request)) => {
-            let v1::PutRequest { key, value, expected_version, once: sent, ttl_ms, .. } = request;
-            let terms = PutTerms { expected: expected(expected_version), ttl_ms };
+            let terms = put_terms(&request);
+            let v1::PutRequest { key, value, once: sent, .. } = request;
             (Kind::Kv(KvKind::Put), front.put_request(key, &value, terms, once(sent)))
         }
         Some(ProtoRequest::Delete(request)) => kv(delete(request)),

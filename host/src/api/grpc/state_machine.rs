@@ -102,6 +102,7 @@ impl StateMachine for StateMachineApi {
             shards: leaders.into_iter().map(shard_route).collect(),
             unix_ms: self.routing.agreed_unix_ms().unwrap_or_default(),
             nodes: self.routing.node_addresses(),
+            feature_level: self.routing.feature_level(),
         })))
     }
 }

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use http::header;
 use raft_kv_common::bounds::Bound;
 use raft_kv_service::{
-    AtomicReply, AtomicRequest, Compare, Condition, Consistency, Expected, Operation,
-    OperationReply, PutTerms, Versioned,
+    AtomicReply, AtomicRequest, Compare, Condition, Consistency, Expected, IncrementTerms,
+    Operation, OperationReply, PutTerms, Versioned,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::path::HttpMethod::Post;
@@ -80,6 +80,9 @@ struct AtomicPut {
     value: Option<String>,
     value_base64: Option<String>,
     ttl: Option<String>,
+    /// A live key keeps its deadline. It excludes `ttl`.
+    #[serde(default)]
+    keep_ttl: bool,
 }
 
 #[derive(Deserialize, utoipa::ToSchema)]
@@ -96,6 +99,8 @@ struct AtomicIncrement {
     key_base64: Option<String>,
     #[serde(default, deserialize_with = "json::whole")]
     by: Option<i64>,
+    /// The TTL of the key, if the increment creates it.
+    ttl: Option<String>,
 }
 
 /// The answer to an atomic batch: `results` if all conditions held, otherwise `failed`.
@@ -216,7 +221,7 @@ fn operation(asked: AtomicOperation) -> Result<Operation, ApiError> {
             Operation::Put {
                 key: bytes("key", put.key, put.key_base64)?,
                 value: bytes("value", put.value, put.value_base64)?,
-                terms: PutTerms { ttl_ms, ..PutTerms::default() },
+                terms: PutTerms { expected: Expected::Any, ttl_ms, keep_ttl: put.keep_ttl },
                 once,
             }
         }
@@ -228,9 +233,11 @@ fn operation(asked: AtomicOperation) -> Result<Operation, ApiError> {
             let key = bytes("key", key, key_base64)?;
             Operation::Delete { key, expected: Expected::Any, once }
         }
-        AtomicOperation::Increment(AtomicIncrement { key, key_base64, by }) => {
+        AtomicOperation::Increment(AtomicIncrement { key, key_base64, by, ttl }) => {
             let key = bytes("key", key, key_base64)?;
-            Operation::Increment { key, delta: by.unwrap_or(1), once }
+            let ttl_ms = ttl.map(|ttl| ttl_ms(&ttl)).transpose()?;
+            let terms = IncrementTerms { delta: by.unwrap_or(1), ttl_ms };
+            Operation::Increment { key, terms, once }
         }
     })
 }

@@ -11,8 +11,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use raft_kv_client::duration;
 use raft_kv_common::bounds::Bound;
 use raft_kv_service::{
-    AtomicReply, AtomicRequest, Compare, Condition, Expected, KvFront, Operation, OperationReply,
-    PutTerms, ServiceError, WriteOptions,
+    AtomicReply, AtomicRequest, Compare, Condition, Expected, IncrementTerms, KvFront, Operation,
+    OperationReply, PutTerms, ServiceError, WriteOptions,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::path::HttpMethod::{Delete, Get, Post, Put};
@@ -51,6 +51,9 @@ struct Expiry {
     /// The key expires after this time: a whole number with `ms`, `s`, `m`, `h` or `d`.
     #[param(pattern = "^[0-9]+(ms|s|m|h|d)$")]
     ttl: Option<String>,
+    /// A live key keeps its deadline; a new key gets none. It excludes `ttl`.
+    #[serde(default)]
+    keep_ttl: bool,
 }
 
 #[derive(Deserialize, utoipa::IntoParams)]
@@ -58,6 +61,10 @@ struct Expiry {
 struct Step {
     /// The number to add; 1 by default.
     by: Option<i64>,
+    /// If the increment creates the key, the key expires after this time, such as `30s`. A live key
+    /// keeps its deadline.
+    #[param(pattern = "^[0-9]+(ms|s|m|h|d)$")]
+    ttl: Option<String>,
 }
 
 /// The answer to a put.
@@ -149,12 +156,12 @@ async fn put_key(
     token: WriteId,
     body: Body,
 ) -> Answer {
-    let Expiry { ttl } = parameters(&uri)?;
+    let Expiry { ttl, keep_ttl } = parameters(&uri)?;
     let ttl_ms = ttl.as_deref().map(ttl_ms).transpose()?;
     let limit = kv.admission().limits().value_bytes;
     let value = body::read(body, "value", limit, Some(Bound::ValueBytes)).await?;
     let options = token.options(kv.router(), &key)?;
-    let terms = PutTerms { expected: expected(condition), ttl_ms };
+    let terms = PutTerms { expected: expected(condition), ttl_ms, keep_ttl };
     let version = if condition == Some(Condition::Exists) {
         let put = Operation::Put { key: key.clone(), value, terms, once: None };
         match Box::pin(if_exists(&kv, key, put, options)).await? {
@@ -210,9 +217,11 @@ async fn increment(State(kv): AtKv, token: WriteId, request: Request) -> Answer 
         return Ok(([(header::ALLOW, "GET,HEAD,PUT,DELETE")], error).into_response());
     };
     let Key(key) = Key::at(path, &head.headers)?;
-    let Step { by } = parameters(&head.uri)?;
+    let Step { by, ttl } = parameters(&head.uri)?;
+    let ttl_ms = ttl.as_deref().map(ttl_ms).transpose()?;
+    let terms = IncrementTerms { delta: by.unwrap_or(1), ttl_ms };
     let options = token.options(kv.router(), &key)?;
-    let number = kv.increment(&key, by.unwrap_or(1), options).await?;
+    let number = kv.increment(&key, terms, options).await?;
     let (value, version) = (number.value.to_string(), number.version.to_string());
     Ok(with_tag(number.version, Incremented { value, version }))
 }

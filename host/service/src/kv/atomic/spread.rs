@@ -35,6 +35,7 @@ impl AtomicTransaction {
 /// The positions in the request of one slot's conditions and operations.
 #[derive(Default)]
 struct Share {
+    slot: Slot,
     compares: Vec<usize>,
     operations: Vec<usize>,
 }
@@ -81,8 +82,12 @@ impl KvFront {
                 replies.collect::<Result<_, _>>().map(AtomicReply::Held)
             }
             Ok(answers) => join(&shares, &answers, &kinds),
-            Err(failed) => match failed.call.and_then(|call| shares.get(call)) {
-                Some(share) => share.failure(failed),
+            Err(mut failed) => match failed.call.and_then(|call| shares.get(call)) {
+                Some(share) => {
+                    let error = &mut failed.error;
+                    self.router.explain(error, call.keyspace, share.slot, OperationKind::Atomic);
+                    share.failure(failed)
+                }
                 None => Err(failed.error),
             },
         }
@@ -117,7 +122,7 @@ fn shares_of(
         let limit = format!("keys in at most {MAX_CALLS} slots");
         return Err(ServiceError::invalid("operations", &limit, &message));
     }
-    Ok(shares.into_values().collect())
+    Ok(shares.into_iter().map(|(slot, share)| Share { slot, ..share }).collect())
 }
 
 /// Puts the slots' results into the order of the request.
