@@ -111,6 +111,11 @@ impl Atomic {
         self.then(Operation::increment(key, delta))
     }
 
+    /// Adds to a key's numeric value. If that creates the key, the key expires after `ttl`.
+    pub fn increment_with_ttl(self, key: impl IntoBytes, delta: i64, ttl: Duration) -> Self {
+        self.then(Operation::increment_with_ttl(key, delta, ttl))
+    }
+
     /// Adds an operation, which must be neither conditional nor a stale read.
     pub fn then(mut self, operation: Operation) -> Self {
         self.operations.push(operation);
@@ -129,6 +134,9 @@ impl Atomic {
     /// Only a write is ordered behind abandoned writes.
     pub(crate) async fn run(self, is_write: bool) -> Result<AtomicOutcome> {
         let Self { cluster, compares, operations } = self;
+        if operations.iter().any(Operation::needs_level) {
+            cluster.check_level().await?;
+        }
         let count = operations.len();
         let wire = |operation: Operation| operation.into_wire(&mut iter::empty());
         let operations = operations.into_iter().map(wire).collect();

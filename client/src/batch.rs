@@ -72,6 +72,9 @@ pub(crate) async fn send(
 ) -> Result<Vec<Result<Outcome>>> {
     let deadline = Instant::now() + cluster.request_timeout;
     cluster.bind(cluster.request_timeout).await?;
+    if operations.iter().any(Operation::needs_level) {
+        cluster.check_level().await?;
+    }
     let writes = Vec::from_iter((0..operations.len()).filter(|at| !operations[*at].is_read()));
     for place in &writes {
         if cluster.must_wait(operations[*place].key()) {

@@ -19,7 +19,7 @@ use crate::{
     error::{Error, Result},
     handles::Handles,
     keyspace::{KeyspaceInfo, Selection, check_name},
-    operation::{Operation, Outcome, PutOptions, consistency},
+    operation::{Operation, Outcome, PutOptions, consistency, ttl_ms},
     request::{Reply, Request},
     rpc::admin,
     scan::Scan,
@@ -259,13 +259,17 @@ impl RaftKVClient {
     /// Sets a key, with a condition or a TTL.
     ///
     /// # Errors
-    /// [`Error::VersionMismatch`] if the condition does not hold.
+    /// [`Error::VersionMismatch`] if the condition does not hold. With [`PutOptions::keep_ttl`],
+    /// [`Error::Conflict`] below feature level 6, or if the keyspace runs a `kv` before 0.5.3.
     pub async fn put_with(
         &self,
         key: impl IntoBytes,
         value: impl IntoBytes,
         options: PutOptions,
     ) -> Result<Version> {
+        if options.keep_ttl {
+            self.cluster.check_level().await?;
+        }
         let key = key.into_bytes();
         let put = options.request(key, value.into_bytes(), None);
         match self.cluster.run(Request::Put(put)).await {
@@ -336,8 +340,27 @@ impl RaftKVClient {
     /// [`Error::Plugin`] if the value is not the text of a signed 64-bit number (code
     /// 5), or the sum overflows (code 6).
     pub async fn increment(&self, key: impl IntoBytes, delta: i64) -> Result<i64> {
-        let key = key.into_bytes();
-        let increment = message!(v1::IncrementRequest { key, delta, once: None });
+        self.add(key.into_bytes(), delta, None).await
+    }
+
+    /// [`increment`](Self::increment) for a counter that expires, such as a rate limit's window. The TTL
+    /// applies if this call creates the key, also after an expiry. A live key keeps its deadline, or stays
+    /// without one.
+    ///
+    /// # Errors
+    /// Also [`Error::Conflict`] below feature level 6, or if the keyspace runs a `kv` before 0.5.3.
+    pub async fn increment_with_ttl(
+        &self,
+        key: impl IntoBytes,
+        delta: i64,
+        ttl: Duration,
+    ) -> Result<i64> {
+        self.cluster.check_level().await?;
+        self.add(key.into_bytes(), delta, Some(ttl_ms(ttl))).await
+    }
+
+    async fn add(&self, key: Bytes, delta: i64, ttl_ms: Option<u64>) -> Result<i64> {
+        let increment = message!(v1::IncrementRequest { key, delta, ttl_ms });
         match self.cluster.run(Request::Increment(increment)).await? {
             Reply::Increment(response) => Ok(response.value),
             _ => Err(mismatched()),

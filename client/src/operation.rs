@@ -19,6 +19,7 @@ use crate::{
 pub struct PutOptions {
     expected: Option<Version>,
     ttl: Option<Duration>,
+    pub(crate) keep_ttl: bool,
 }
 
 impl PutOptions {
@@ -31,6 +32,13 @@ impl PutOptions {
     /// clock.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
+        self
+    }
+
+    /// Keeps the deadline of a live key; a new or expired key gets none. Together with
+    /// [`ttl`](Self::ttl) the put fails with [`Error::InvalidArgument`].
+    pub fn keep_ttl(mut self) -> Self {
+        self.keep_ttl = true;
         self
     }
 
@@ -57,16 +65,20 @@ impl PutOptions {
         value: Bytes,
         once: Option<v1::Once>,
     ) -> v1::PutRequest {
-        // Round up, so that a short TTL does not become 0, which nodes reject.
-        let ttl_ms = self.ttl.map(|ttl| ttl.as_nanos().div_ceil(1_000_000));
         message!(v1::PutRequest {
             key,
             value,
             expected_version: self.expected.map(|version| version.0),
             once,
-            ttl_ms: ttl_ms.map(|ttl_ms| u64::try_from(ttl_ms).unwrap_or(u64::MAX)),
+            ttl_ms: self.ttl.map(ttl_ms),
+            keep_ttl: self.keep_ttl,
         })
     }
+}
+
+/// Rounds up, so that a short TTL does not become 0, which nodes reject.
+pub(crate) fn ttl_ms(ttl: Duration) -> u64 {
+    u64::try_from(ttl.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
 /// One operation of a batch or an atomic request.
@@ -101,6 +113,15 @@ pub enum Operation {
         key: Bytes,
         /// The amount to add.
         delta: i64,
+    },
+    /// Add to a key's numeric value, and give the key a TTL if that creates it.
+    IncrementWithTtl {
+        /// The key.
+        key: Bytes,
+        /// The amount to add.
+        delta: i64,
+        /// The TTL of a new key.
+        ttl: Duration,
     },
 }
 
@@ -150,9 +171,24 @@ impl Operation {
         Self::Increment { key: key.into_bytes(), delta }
     }
 
+    /// Adds to a counter that expires; see
+    /// [`RaftKVClient::increment_with_ttl`](crate::RaftKVClient::increment_with_ttl).
+    pub fn increment_with_ttl(key: impl IntoBytes, delta: i64, ttl: Duration) -> Self {
+        Self::IncrementWithTtl { key: key.into_bytes(), delta, ttl }
+    }
+
     /// Whether the operation changes nothing.
     pub(crate) fn is_read(&self) -> bool {
         matches!(self, Self::Get { .. })
+    }
+
+    /// Whether it has a field that a node of 0.3.0 would ignore.
+    pub(crate) fn needs_level(&self) -> bool {
+        match self {
+            Self::Put { options, .. } => options.keep_ttl,
+            Self::IncrementWithTtl { .. } => true,
+            Self::Get { .. } | Self::Delete { .. } | Self::Increment { .. } => false,
+        }
     }
 
     pub(crate) fn key(&self) -> &[u8] {
@@ -160,7 +196,8 @@ impl Operation {
             Self::Put { key, .. }
             | Self::Get { key, .. }
             | Self::Delete { key, .. }
-            | Self::Increment { key, .. } => key,
+            | Self::Increment { key, .. }
+            | Self::IncrementWithTtl { key, .. } => key,
         }
     }
 
@@ -169,7 +206,7 @@ impl Operation {
         match self {
             Self::Put { options, .. } => options.is_comparison(),
             Self::Delete { expected, .. } => expected.is_some(),
-            Self::Get { .. } | Self::Increment { .. } => false,
+            Self::Get { .. } | Self::Increment { .. } | Self::IncrementWithTtl { .. } => false,
         }
     }
 
@@ -190,6 +227,10 @@ impl Operation {
             })),
             Self::Increment { key, delta } => {
                 Wire::Increment(message!(v1::IncrementRequest { key, delta, once: onces.next() }))
+            }
+            Self::IncrementWithTtl { key, delta, ttl } => {
+                let (once, ttl_ms) = (onces.next(), Some(ttl_ms(ttl)));
+                Wire::Increment(message!(v1::IncrementRequest { key, delta, once, ttl_ms }))
             }
         };
         message!(v1::Operation { operation: Some(operation) })

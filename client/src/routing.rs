@@ -50,6 +50,8 @@ pub(crate) struct Routing {
     table: RwLock<Table>,
     /// The table's number of slots, which writes read without its lock; 0 without a table.
     slots: AtomicU32,
+    /// The highest feature level that a node has reported.
+    level: AtomicU32,
     /// Held during a refresh.
     turn: tokio::sync::Mutex<()>,
     refreshes: AtomicU64,
@@ -107,6 +109,11 @@ impl Routing {
     /// The keyspace's number of slots, if known.
     pub fn slots(&self) -> Option<NonZeroU32> {
         NonZeroU32::new(self.slots.load(Ordering::Relaxed))
+    }
+
+    /// The cluster has at least this feature level.
+    pub fn level(&self) -> u32 {
+        self.level.load(Ordering::Relaxed)
     }
 
     /// The cluster's clock, milliseconds since 1970: as far as known, else this
@@ -205,6 +212,7 @@ impl Routing {
     /// Applies a routing response from a node of the client's cluster.
     pub fn adopt(&self, pool: &Pool, answer: RoutingResponse) {
         pool.learn(answer.nodes.iter().map(String::as_str));
+        self.level.fetch_max(answer.feature_level, Ordering::Relaxed);
         let now = Instant::now();
         let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
         if self.keyspace.meet(&answer) {

@@ -81,9 +81,11 @@ Each line is a condition or an operation; spaces separate its words:
   if KEY exists                 the key exists
   if KEY absent                 the key does not exist
   put KEY VALUE [ttl DURATION]  set a key, optionally with a TTL such as 30s
+  put KEY VALUE keep-ttl        set a key, and keep its TTL
   get KEY                       read a key
   delete KEY                    delete a key
   increment KEY [N]             add N (default: 1) to a counter
+  increment KEY N ttl DURATION  the same; a new counter gets this TTL
 
 Keys and values use the escapes of `scan`: \\t, \\n, \\r, \\\\ and \\xNN. Write \\x20 for a space
 and \"\" for an empty value. Empty lines and lines that start with # are ignored.
@@ -264,6 +266,9 @@ pub enum Command {
         /// Expire the key after this time, such as 30s.
         #[arg(long, value_name = "DURATION", value_parser = ttl)]
         ttl: Option<Duration>,
+        /// Keep the key's TTL instead of removing it.
+        #[arg(long, conflicts_with = "ttl")]
+        keep_ttl: bool,
         /// Write only if the key has this version; 0 means that it must not exist.
         #[arg(long, alias = "expected-version", value_name = "N")]
         if_version: Option<u64>,
@@ -301,6 +306,9 @@ pub enum Command {
         /// The amount to add; it may be negative.
         #[arg(long, value_name = "N", default_value_t = 1, allow_negative_numbers = true)]
         by: i64,
+        /// If this creates the counter, expire it after this time, such as 1m.
+        #[arg(long, value_name = "DURATION", value_parser = ttl)]
+        ttl: Option<Duration>,
     },
     /// Run an atomic batch of conditions and operations on any keys.
     #[command(after_help = AFTER_ATOMIC_HELP)]

@@ -96,8 +96,9 @@ async fn dispatch(
     let Args { endpoints, keyspace, timeout, no_direct, .. } = args;
     let remote = &Remote { options, endpoints, no_direct, keyspace, timeout, progress };
     match args.command {
-        Command::Put { key, value, literal, ttl, if_version, if_absent } => {
+        Command::Put { key, value, literal, ttl, keep_ttl, if_version, if_absent } => {
             let options = ttl.into_iter().fold(PutOptions::new(), PutOptions::ttl);
+            let options = if keep_ttl { options.keep_ttl() } else { options };
             let version = if_version.or(if_absent.then_some(0));
             let options = version.into_iter().fold(options, PutOptions::if_version);
             kv::put(remote, printer, key.bytes()?, payload(value, literal)?, options).await
@@ -106,7 +107,9 @@ async fn dispatch(
         Command::Delete { key, if_version } => {
             kv::delete(remote, printer, key.bytes()?, if_version).await
         }
-        Command::Increment { key, by } => kv::increment(remote, printer, key.bytes()?, by).await,
+        Command::Increment { key, by, ttl } => {
+            kv::increment(remote, printer, key.bytes()?, by, ttl).await
+        }
         Command::GetMany(keys) => atomic::get_many(remote, printer, keys).await,
         Command::Transact { calls } => transact::transact(remote, printer, calls).await,
         Command::Atomic { lines } => atomic::atomic(remote, printer, lines).await,

@@ -54,6 +54,17 @@ def test_sizes_at_and_beyond_the_limits(db):
             call()
 
 
+def test_a_counter_gets_its_ttl_once_and_a_put_keeps_it(db):
+    assert db.increment("window", ttl=3600) == 1
+    db.put("window", "5", keep_ttl=True)
+    assert db.increment("window", ttl=1) == 6
+    batch = raftkv.Batch().increment("window/2", ttl=3600).put("window/2", "5", keep_ttl=True)
+    db.atomic(batch)
+    assert all(60 < entry.ttl <= 3600 for entry in db.read_many(["window", "window/2"]))
+    with pytest.raises(raftkv.InvalidArgument, match="keep_ttl"):
+        db.put("window", "", ttl=1, keep_ttl=True)
+
+
 def test_conditions_and_ttl(db):
     with pytest.raises(raftkv.VersionMismatch):
         db.put("cas", "0", if_exists=True)

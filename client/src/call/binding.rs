@@ -1,11 +1,12 @@
-//! How a handle learns its keyspace's id, before its first request for that keyspace.
+//! How a handle learns its keyspace's id and the cluster's feature level, before a request that needs them.
 
 use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use raft_kv_proto::v1::RoutingRequest;
+use futures::FutureExt;
+use raft_kv_proto::{FeatureLevel, v1::RoutingRequest};
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -39,6 +40,23 @@ impl Cluster {
             self.fetch_table(time.saturating_sub(start.elapsed())).await?;
         }
         self.keyspace.bound().ok_or_else(|| Error::unsupported("it has no keyspaces"))
+    }
+
+    /// Precedes a request with a field that a node of 0.3.0 would ignore. From level 6 on there is no such node.
+    pub async fn check_level(self: &Arc<Self>) -> Result<()> {
+        let needed = FeatureLevel::DEFAULTS.number();
+        if self.routing.level() < needed {
+            // As a trait object, so that the futures of puts stay small.
+            self.fetch_table(self.request_timeout).boxed().await?;
+        }
+        if self.routing.level() >= needed {
+            return Ok(());
+        }
+        let message = format!(
+            "a put that keeps the TTL, or an increment with a TTL, requires feature level {needed}: \
+             upgrade all nodes, and run `raft-kv-client cluster raise-level`"
+        );
+        Err(Error::Conflict { message })
     }
 
     /// Unlike a refresh, this retries, and reports why there is no table.

@@ -4,7 +4,7 @@ use std::{sync::atomic::Ordering::SeqCst, time::Duration};
 
 use crate::common::Running;
 use futures::future::try_join_all;
-use raft_kv_client::{Activation, Change, Error, Operation, RaftKVClient};
+use raft_kv_client::{Activation, Change, Error, Operation, PutOptions, RaftKVClient};
 use raft_kv_proto::{
     message, status_with_detail,
     v1::{self, error_detail::Detail},
@@ -17,6 +17,22 @@ async fn start(ignores_keyspaces: bool) -> (Running, RaftKVClient) {
     running.node.route_all_to(&running.endpoint());
     let builder = RaftKVClient::builder().endpoints(running.endpoint());
     (running, builder.request_timeout(Duration::from_secs(60)).connect().await.unwrap())
+}
+
+#[tokio::test]
+async fn a_node_without_a_feature_level_gets_no_ttl_option_that_it_would_ignore() {
+    let (running, client) = start(false).await;
+    let (keep, minute) = (PutOptions::new().keep_ttl(), Duration::from_secs(60));
+    for error in [
+        client.put_with("k", "v", keep).await.err(),
+        client.increment_with_ttl("k", 1, minute).await.err(),
+        client.batch([Operation::put_with("k", "v", keep)]).await.err(),
+        client.atomic().increment_with_ttl("k", 1, minute).send().await.err(),
+    ] {
+        let Some(Error::Conflict { message }) = error else { panic!("{error:?}") };
+        assert!(message.contains("feature level 6"), "{message}");
+    }
+    assert_eq!(running.node.requests(), 0);
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 /** Atomic batches and their JSON. */
 
-import { checkFields } from "./checks.js";
+import { checkFields, flag } from "./checks.js";
 import { type Bytes, bytes, field, json, percent, type Row, signed, stringify, ttl, unsigned } from "./encoding.js";
 import { invalid } from "./errors.js";
 import { decoded, type Request } from "./transport.js";
@@ -8,8 +8,8 @@ import { decoded, type Request } from "./transport.js";
 export type Compare = { key: Bytes; version: bigint } | { key: Bytes; exists: boolean };
 
 export type Operation =
-  | { op: "put"; key: Bytes; value: Bytes; ttlMs?: number }
-  | { op: "increment"; key: Bytes; by?: bigint | number }
+  | { op: "put"; key: Bytes; value: Bytes; ttlMs?: number; keepTtl?: boolean }
+  | { op: "increment"; key: Bytes; by?: bigint | number; ttlMs?: number }
   | { op: "get" | "delete"; key: Bytes };
 
 export interface AtomicBatch<O = readonly Operation[]> {
@@ -62,10 +62,13 @@ function encodeOperation(operation: Operation): object {
   switch (operation?.op) {
     case "put": {
       const value_base64 = bytes("value", operation.value).toString("base64");
-      return { put: { ...keyBeside("value", "ttlMs"), value_base64, ttl: ttl(operation.ttlMs) } };
+      const keep_ttl = flag("keepTtl", operation.keepTtl);
+      return { put: { ...keyBeside("value", "ttlMs", "keepTtl"), value_base64, ttl: ttl(operation.ttlMs), keep_ttl } };
     }
-    case "increment":
-      return { increment: { ...keyBeside("by"), by: signed("by", operation.by ?? 1) } };
+    case "increment": {
+      const by = signed("by", operation.by ?? 1);
+      return { increment: { ...keyBeside("by", "ttlMs"), by, ttl: ttl(operation.ttlMs) } };
+    }
     case "get":
     case "delete":
       return { [operation.op]: keyBeside() };

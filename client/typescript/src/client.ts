@@ -50,6 +50,13 @@ export interface Condition {
 
 export interface PutOptions extends CallOptions, Condition {
   ttlMs?: number;
+  /** A live key keeps its deadline, which a put otherwise removes. It excludes `ttlMs`. */
+  keepTtl?: boolean;
+}
+
+export interface IncrementOptions extends CallOptions {
+  /** Applies only if the increment creates the key; a live key keeps its deadline. */
+  ttlMs?: number;
 }
 
 export interface ScanOptions extends ReadOptions {
@@ -124,10 +131,10 @@ export class Client implements Disposable {
 
   /** Returns the new version. */
   async put(key: Bytes, value: Bytes, options: PutOptions = {}): Promise<bigint> {
-    checkOptions(options, "ttlMs", ...CONDITIONS);
+    checkOptions(options, "ttlMs", "keepTtl", ...CONDITIONS);
     const read = decoded((body) => BigInt(json<Row>(body).version));
     const request = conditional(key, options);
-    const query = { ...request.query, ttl: ttl(options.ttlMs) };
+    const query = { ...request.query, ttl: ttl(options.ttlMs), keep_ttl: flag("keepTtl", options.keepTtl) };
     return this.#channel.send({ ...request, method: "PUT", query, body: bytes("value", value), read }, options);
   }
 
@@ -143,10 +150,11 @@ export class Client implements Disposable {
   }
 
   /** Adds to a decimal number, and returns the sum. A missing key counts as 0. */
-  async increment(key: Bytes, by: bigint | number = 1, options: CallOptions = {}): Promise<bigint> {
-    checkOptions(options);
+  async increment(key: Bytes, by: bigint | number = 1, options: IncrementOptions = {}): Promise<bigint> {
+    checkOptions(options, "ttlMs");
     const read = decoded((body) => BigInt(json<{ value: string }>(body).value));
-    const request = { method: "POST", path: "/kv/increment", headers: keyHeader(key), query: { by: signed("by", by) } };
+    const query = { by: signed("by", by), ttl: ttl(options.ttlMs) };
+    const request = { method: "POST", path: "/kv/increment", headers: keyHeader(key), query };
     return this.#channel.send({ ...request, isWrite: true, read }, options);
   }
 

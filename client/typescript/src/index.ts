@@ -1,6 +1,15 @@
 export type { AtomicBatch, AtomicOutcome, Compare, Operation, OperationResult } from "./atomic.js";
 export { Client } from "./client.js";
-export type { Condition, Entries, Entry, Pair, PutOptions, ScanOptions, WaitOptions } from "./client.js";
+export type {
+  Condition,
+  Entries,
+  Entry,
+  IncrementOptions,
+  Pair,
+  PutOptions,
+  ScanOptions,
+  WaitOptions,
+} from "./client.js";
 export type { ConsumeOptions, Consumer, Handler } from "./consumer.js";
 export type { Bytes } from "./encoding.js";
 export {

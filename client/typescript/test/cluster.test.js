@@ -59,6 +59,19 @@ test("keys and values hold any bytes", async () => {
   watch.close();
 });
 
+test("a counter gets its TTL once, and a put keeps it", async () => {
+  equal(await client.increment("window", 1, { ttlMs: 3_600_000 }), 1n);
+  await client.put("window", "5", { keepTtl: true });
+  equal(await client.increment("window", 1, { ttlMs: 1 }), 6n);
+  const operations = [
+    { op: "increment", key: "window/2", ttlMs: 3_600_000 },
+    { op: "put", key: "window/2", value: "5", keepTtl: true },
+  ];
+  await client.atomic({ operations });
+  for (const entry of await client.readMany(["window", "window/2"])) ok(entry.ttlMs > 60_000);
+  await rejects(client.put("window", "", { ttlMs: 1, keepTtl: true }), raftkv.InvalidArgumentError);
+});
+
 test("conditions and TTLs apply", async () => {
   await rejects(client.put("c", "", { ifExists: true }), raftkv.VersionMismatchError);
   const version = await client.put("c", "", { ifAbsent: true, ttlMs: 3_600_000 });

@@ -112,6 +112,7 @@ fn parse(line: &str) -> Result<Option<Line>, String> {
     let number = |word: &str| {
         word.parse().map_err(|_| format!("{word:?} is not a version: write a whole number"))
     };
+    let delta = |word: &str| word.parse::<i64>().map_err(|_| format!("{word:?} is not an integer"));
     Ok(Some(match words[..] {
         [] => return Ok(None),
         [first, ..] if first.starts_with('#') => return Ok(None),
@@ -124,17 +125,20 @@ fn parse(line: &str) -> Result<Option<Line>, String> {
             let options = PutOptions::new().ttl(ttl);
             Line::Do(Operation::put_with(bytes(key)?, bytes(value)?, options))
         }
+        ["put", key, value, "keep-ttl"] => {
+            Line::Do(Operation::put_with(bytes(key)?, bytes(value)?, PutOptions::new().keep_ttl()))
+        }
         ["get", key] => Line::Do(Operation::get(bytes(key)?)),
         ["delete", key] => Line::Do(Operation::delete(bytes(key)?)),
         ["increment", key] => Line::Do(Operation::increment(bytes(key)?, 1)),
-        ["increment", key, delta] => {
-            let delta = delta.parse().map_err(|_| format!("{delta:?} is not an integer"))?;
-            Line::Do(Operation::increment(bytes(key)?, delta))
+        ["increment", key, by] => Line::Do(Operation::increment(bytes(key)?, delta(by)?)),
+        ["increment", key, by, "ttl", ttl] => {
+            Line::Do(Operation::increment_with_ttl(bytes(key)?, delta(by)?, args::ttl(ttl)?))
         }
         _ => {
             return Err("expected one of `if KEY version N`, `if KEY exists`, `if KEY absent`, \
-                        `put KEY VALUE [ttl DURATION]`, `get KEY`, `delete KEY`, \
-                        `increment KEY [N]`"
+                        `put KEY VALUE [ttl DURATION | keep-ttl]`, `get KEY`, `delete KEY`, \
+                        `increment KEY [N [ttl DURATION]]`"
                 .to_owned());
         }
     }))
@@ -168,6 +172,10 @@ mod tests {
         assert_eq!(read("delete k"), Line::Do(Operation::delete("k")));
         assert_eq!(read("increment k"), Line::Do(Operation::increment("k", 1)));
         assert_eq!(read("increment k -3"), Line::Do(Operation::increment("k", -3)));
+        let kept = Operation::put_with("k", "v", PutOptions::new().keep_ttl());
+        assert_eq!(read("put k v keep-ttl"), Line::Do(kept));
+        let window = Operation::increment_with_ttl("k", 2, Duration::from_secs(60));
+        assert_eq!(read("increment k 2 ttl 1m"), Line::Do(window));
         for nothing in ["", "  ", "# put k v", "#"] {
             assert_eq!(parse(nothing), Ok(None), "{nothing:?}");
         }

@@ -1,5 +1,7 @@
 //! Commands on one key, and `scan`.
 
+use std::time::Duration;
+
 use raft_kv_client::PutOptions;
 use raft_kv_text::escape_bytes;
 
@@ -44,9 +46,18 @@ pub async fn get(remote: &Remote, printer: &mut Printer, key: Vec<u8>, stale: bo
     Ok(())
 }
 
-pub async fn increment(remote: &Remote, printer: &mut Printer, key: Vec<u8>, by: i64) -> Result {
+pub async fn increment(
+    remote: &Remote,
+    printer: &mut Printer,
+    key: Vec<u8>,
+    by: i64,
+    ttl: Option<Duration>,
+) -> Result {
     let client = remote.connect().await?;
-    let number = client.increment(&key, by).await?;
+    let number = match ttl {
+        Some(ttl) => client.increment_with_ttl(&key, by, ttl).await?,
+        None => client.increment(&key, by).await?,
+    };
     printer.print(&format!("{number}\n"), [json::number(&key, number)])
 }
 

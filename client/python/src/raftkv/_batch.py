@@ -14,6 +14,7 @@ from ._values import (
     Json,
     bytes_field,
     integer,
+    keeps_ttl,
     read_entry,
     to_bytes,
     ttl_field,
@@ -52,18 +53,22 @@ class Batch:
         raw = to_bytes("key", key)
         return self._add("get", raw, {}, lambda got: read_entry(raw, got) if got["found"] else None)
 
-    def put(self, key: Data, value: Data, *, ttl: float | None = None) -> Self:
+    def put(
+        self, key: Data, value: Data, *, ttl: float | None = None, keep_ttl: bool = False
+    ) -> Self:
         """Adds a put, whose result is the new version."""
         fields = bytes_field("value", value) | ttl_field(ttl)
+        if keeps_ttl(keep_ttl, ttl):
+            fields["keep_ttl"] = True
         return self._add("put", key, fields, lambda got: int(got["version"]))
 
     def delete(self, key: Data) -> Self:
         """Adds a delete, whose result is whether the key existed."""
         return self._add("delete", key, {}, lambda got: bool(got["existed"]))
 
-    def increment(self, key: Data, by: int = 1) -> Self:
-        """Adds an increment, whose result is the new number."""
-        fields = {"by": integer("by", by, I64)}
+    def increment(self, key: Data, by: int = 1, *, ttl: float | None = None) -> Self:
+        """Adds an increment, whose result is the new number. `ttl` is for a key that it creates."""
+        fields = {"by": integer("by", by, I64), **ttl_field(ttl)}
         return self._add("increment", key, fields, lambda got: int(got["value"]))
 
     def _add(self, kind: str, key: Data, fields: Json, read: Callable[[Json], Result]) -> Self:

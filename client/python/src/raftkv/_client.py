@@ -28,6 +28,7 @@ from ._values import (
     duration,
     escaped,
     integer,
+    keeps_ttl,
     read_bytes,
     read_entry,
     seconds,
@@ -112,15 +113,21 @@ class AsyncClient:
         value: Data,
         *,
         ttl: float | None = None,
+        keep_ttl: bool = False,
         if_version: int | None = None,
         if_absent: bool = False,
         if_exists: bool = False,
     ) -> int:
-        """Returns the new version. Raises VersionMismatch unless the condition holds."""
+        """Returns the new version. Raises VersionMismatch unless the condition holds.
+
+        A put removes the key's TTL, unless it sets one or has `keep_ttl`.
+        """
         if (if_version is not None) + bool(if_absent) + bool(if_exists) > 1:
             raise InvalidArgument("a put takes only one of if_version, if_absent and if_exists")
         request = self._write("PUT", "/kv/", key, to_bytes("value", value))
         request.query = ttl_field(ttl) | _condition(0 if if_absent else if_version)
+        if keeps_ttl(keep_ttl, ttl):
+            request.query["keep_ttl"] = "true"
         if if_exists:
             request.headers["if-match"] = "*"
         return await self._transport.call(request, lambda got: int(got.json()["version"]))
@@ -131,10 +138,13 @@ class AsyncClient:
         request.query = _condition(if_version)
         return await self._transport.call(request, lambda got: bool(got.json()["existed"]))
 
-    async def increment(self, key: Data, by: int = 1) -> int:
-        """Adds to a signed 64-bit decimal number, and returns it. A missing key counts as 0."""
+    async def increment(self, key: Data, by: int = 1, *, ttl: float | None = None) -> int:
+        """Adds to a signed 64-bit decimal number, and returns it. A missing key counts as 0.
+
+        `ttl` applies only if this call creates the key; a live key keeps its deadline.
+        """
         request = self._write("POST", "/kv/increment", key)
-        request.query = {"by": str(integer("by", by, I64))}
+        request.query = {"by": str(integer("by", by, I64))} | ttl_field(ttl)
         return await self._transport.call(request, lambda got: int(got.json()["value"]))
 
     async def atomic(self, batch: Batch) -> list[Result]:

@@ -82,6 +82,12 @@ def ttl_field(ttl: float | None) -> dict[str, str]:
     return {} if ttl is None else {"ttl": duration(seconds("ttl", ttl, 0.001))}
 
 
+def keeps_ttl(keep_ttl: bool, ttl: float | None) -> bool:
+    if keep_ttl and ttl is not None:
+        raise InvalidArgument("a put takes only one of ttl and keep_ttl")
+    return keep_ttl
+
+
 def bytes_field(name: str, data: Data) -> Json:
     return {f"{name}_base64": base64.b64encode(to_bytes(name, data)).decode()}
 
