@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use raft_kv_client::{Error, Operation, Outcome, PutOptions, RaftKVClient, Version};
+use raft_kv_client::{Atomic, Error, Operation, Outcome, PutOptions, RaftKVClient, Version};
 use raft_kv_proto::{
     message,
     v1::{self, PutRequest, error_detail::Detail},
@@ -172,6 +172,74 @@ async fn a_batch_puts_and_gets_times_to_live() {
         Ok(Outcome::Get(Some(found))) => assert!(found.ttl.is_some(), "{found:?}"),
         other => panic!("{other:?}"),
     }
+}
+
+#[tokio::test]
+async fn every_interface_gives_a_new_counter_its_ttl_and_keeps_it_in_a_put() {
+    let node = shared_node();
+    let (client, mut kv) = (node.client().await, grpc::kv(node.channel().await));
+    let keep = PutOptions::new().keep_ttl();
+    let both = |key: &str| {
+        [Operation::increment_with_ttl(key, 1, LONG), Operation::put_with(key, "5", keep)]
+    };
+
+    client.increment_with_ttl("window/pipeline", 1, LONG).await.unwrap();
+    client.put_with("window/pipeline", "5", keep).await.unwrap();
+    client.batch(both("window/batch")).await.unwrap();
+    let operations = both("window/atomic").into_iter().chain(both("window/spread"));
+    operations.fold(client.atomic(), Atomic::then).send().await.unwrap();
+
+    let (key, ttl_ms) = ("window/unary", Some(3_600_000));
+    kv.increment(message!(v1::IncrementRequest { key: key.into(), ttl_ms })).await.unwrap();
+    let put = message!(PutRequest { key: key.into(), value: "5".into(), keep_ttl: true });
+    kv.put(put.clone()).await.unwrap();
+    let status = kv.put(message!(PutRequest { ttl_ms, ..put })).await.unwrap_err();
+    assert!(matches!(grpc::detail(&status), Detail::InvalidArgument(i) if i.field == "keep_ttl"));
+
+    let json = r#"{"operations":[{"increment":{"key":"window/json","ttl":"1h"}},
+        {"put":{"key":"window/json","value":"5","keep_ttl":true}}]}"#;
+    for (method, target, body, status) in [
+        ("POST", "/kv/window/http/increment?ttl=1h", "", 200),
+        ("PUT", "/kv/window/http?keep_ttl=true", "5", 200),
+        ("PUT", "/kv/window/http?keep_ttl=true&ttl=1s", "no", 400),
+        ("POST", "/kv/window/http/increment?ttl=0s", "", 400),
+        ("POST", "/kv-atomic", json, 200),
+    ] {
+        let answer = node.http().request(method, target, body.as_bytes()).unwrap();
+        assert_eq!(answer.status, status, "{target}: {}", answer.text());
+    }
+    for (line, code) in [
+        ("increment window/cli --ttl 1h", 0),
+        ("put window/cli 5 --keep-ttl", 0),
+        ("put window/cli no --keep-ttl --ttl 1s", 2),
+    ] {
+        assert_eq!(cli::run(&node.endpoint(), line.split(' ')).code, code, "{line}");
+    }
+
+    for name in ["pipeline", "batch", "atomic", "spread", "unary", "http", "json", "cli"] {
+        let key = format!("window/{name}");
+        assert_eq!(client.increment_with_ttl(&key, 1, TTL).await.unwrap(), 6, "{name}");
+        let ttl = client.get_with_version(&key).await.unwrap().unwrap().ttl;
+        assert!(ttl.is_some_and(|ttl| TTL < ttl && ttl <= LONG), "{name}: {ttl:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_options_that_a_node_of_0_3_0_would_ignore_require_level_6() {
+    let node = NodeOptions::new().shards(1).env("RAFT_KV_UPGRADE_HOLD_LEVEL", "5").start();
+    let client = node.client().await;
+    for (method, target) in [("PUT", "/kv/k?keep_ttl=true"), ("POST", "/kv/k/increment?ttl=1h")] {
+        let answer = node.http().request(method, target, b"").unwrap();
+        assert_eq!(answer.status, 409, "{}", answer.text());
+        assert!(answer.error().1.contains("feature level 6"), "{}", answer.text());
+    }
+    let refused = client.increment_with_ttl("k", 1, LONG).await;
+    assert!(matches!(refused, Err(Error::Conflict { .. })), "{refused:?}");
+    client.admin().raise_level().await.unwrap();
+    let count = eventually("the new level", GONE_WITHIN, async || {
+        client.increment_with_ttl("k", 1, LONG).await.ok()
+    });
+    assert_eq!(count.await, 1);
 }
 
 #[tokio::test]

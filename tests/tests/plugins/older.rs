@@ -1,8 +1,8 @@
-//! Shards that run version 0.1.0 of the key-value store, which has fewer commands.
+//! Shards that run an older version of the key-value store, which has fewer commands.
 
 use std::time::Duration;
 
-use raft_kv_client::{Error, Operation};
+use raft_kv_client::{Error, Operation, PutOptions};
 use raft_kv_tests::{Node, NodeOptions, cli, http, workspace};
 
 fn older_node() -> Node {
@@ -42,6 +42,37 @@ async fn what_an_older_store_can_not_do_is_refused_with_its_version() {
 
     let found = client.get_with_version("k").await.unwrap().unwrap();
     assert_eq!((&found.value[..], found.version), (&b"5"[..], version));
+}
+
+#[tokio::test]
+async fn the_ttl_options_are_refused_before_an_activation_and_after_its_rollback() {
+    let module = workspace().join("tests/fixtures/kv-0.5.0.wasm");
+    let node = NodeOptions::new().shards(1).plugin(module).start();
+    let (client, hour) = (node.client().await, Duration::from_secs(3600));
+    let keep = PutOptions::new().keep_ttl();
+    client.put_with_ttl("k", "5", hour).await.unwrap();
+    let activate = format!("plugin activate kv {}", raft_kv_tests::shipped_version("kv"));
+    for (switch, is_older) in
+        [("status", true), (&activate[..], false), ("plugin rollback kv", true)]
+    {
+        let ran = cli::run(&node.endpoint(), switch.split(' '));
+        assert_eq!(ran.code, 0, "{ran:?}");
+        let spread = (0..9).fold(client.atomic(), |all, n| all.put(format!("other{n}"), "v"));
+        for result in [
+            client.put_with("k", "5", keep).await.map(drop),
+            client.increment_with_ttl("k", 0, hour).await.map(drop),
+            client.atomic().increment_with_ttl("k", 0, hour).send().await.map(drop),
+            spread.then(Operation::put_with("k", "5", keep)).send().await.map(drop),
+        ] {
+            match result {
+                Err(Error::Conflict { message }) if is_older => {
+                    assert!(message.contains("kv 0.5.0"), "{switch}: {message}");
+                }
+                other => assert!(other.is_ok() && !is_older, "{switch}: {other:?}"),
+            }
+        }
+        assert!(client.get_with_version("k").await.unwrap().unwrap().ttl.is_some(), "{switch}");
+    }
 }
 
 #[tokio::test]
