@@ -154,4 +154,4 @@ pub use subject::LogSubject;
 #[doc(hidden)]
 pub use subject::{split_call, without_visitor};
 #[doc(hidden)]
-pub use turn::{Resident, Taken, Turn};
+pub use turn::{Resident, TURN_FUEL_FACTOR, Taken, Turn};

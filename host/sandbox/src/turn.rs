@@ -17,8 +17,8 @@ use super::state::{Call, Entry, Job};
 use super::storage::{Detached, PluginStorage};
 use super::subject::LogSubject;
 
-/// A call has this many times the fuel of a command.
-const FUEL_FACTOR: u64 = 10;
+/// A call of a turn has this many times the fuel of a command.
+pub const TURN_FUEL_FACTOR: u64 = 10;
 /// Twice what the longest run needs. It ends a module that never decides.
 const MAX_CALLS: usize = 200_000;
 const MARK: &[u8] = b"$turn ";
@@ -179,7 +179,7 @@ impl<'m> Turn<'m> {
         }
         if self.resident.is_none() {
             let (limits, module, place) = (self.limits, self.module, place().map_err(Ended::Host)?);
-            let fuel_per_command = limits.fuel_per_command.saturating_mul(FUEL_FACTOR);
+            let fuel_per_command = limits.fuel_per_command.saturating_mul(TURN_FUEL_FACTOR);
             let instance = Instance::alone(module, Limits { fuel_per_command, ..limits })?;
             let (module, fuel, is_suspended) = (module.hash(), 0, false);
             self.resident =

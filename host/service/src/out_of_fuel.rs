@@ -4,8 +4,9 @@ mod arguments;
 
 use std::sync::Arc;
 
+use raft_kv_engine::limits_of;
 use raft_kv_proto::v1::WorkflowRun;
-use raft_kv_sandbox::{split_call, without_visitor};
+use raft_kv_sandbox::{TURN_FUEL_FACTOR, split_call, without_visitor};
 use raft_kv_storage::Slot;
 use raft_kv_topology::{
     Keyspace,
@@ -64,16 +65,29 @@ impl FuelAdviser {
         // Any other error has ended the run, and is that of a step, which may be in another keyspace.
         let is_own = error["name"] == "held";
         if let Some(Value::String(message)) = error.get_mut("message")
-            && fuel_advice::applies_to(message)
+            && let Some(exhausted) = fuel_advice::limit_in(message)
         {
-            // A step's failure names its own method.
-            let method = (is_own && !message.starts_with("step ")).then_some(&*run.workflow);
-            fuel_advice::add(message, method, || match is_own {
-                true => self.activation_at(of.id, of.slot_of(run.key.as_bytes())),
+            let slot = of.slot_of(run.key.as_bytes());
+            // Only a turn has this much fuel. Any other failure is that of a step, and names its own method.
+            let is_of_turn =
+                |fuel: &u64| is_own && fuel.saturating_mul(TURN_FUEL_FACTOR) == exhausted;
+            let (limit, method) = match self.fuel_at(of.id, slot).filter(is_of_turn) {
+                Some(fuel) => (fuel, Some(&*run.workflow)),
+                None => (exhausted, None),
+            };
+            fuel_advice::add_for(message, limit, method, || match is_own {
+                true => self.activation_at(of.id, slot),
                 false => ANY_ACTIVATION.to_owned(),
             });
             run.json = run.json.replacen(stored.get(), &error.to_string(), 1);
         }
+    }
+
+    /// The fuel of one command in a slot.
+    fn fuel_at(&self, keyspace: KeyspaceId, slot: Slot) -> Option<u64> {
+        let (table, meta) = (self.routing.table(), self.meta.copy());
+        let shard = meta.shards.get(&table.owner(keyspace, slot).ok()?.group)?;
+        Some(limits_of(shard.allowance).fuel_per_command)
     }
 
     /// The command line that activates a slot's plugin again.

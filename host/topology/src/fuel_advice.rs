@@ -12,14 +12,26 @@ pub fn applies_to(text: &str) -> bool {
     limit_in(text).is_some()
 }
 
-fn limit_in(text: &str) -> Option<u64> {
+/// The fuel that a call has exhausted, if `text` ends with the sandbox's words for that.
+pub fn limit_in(text: &str) -> Option<u64> {
     text.strip_suffix(" units of fuel")?.rsplit_once(" than its ")?.1.parse().ok()
 }
 
 /// Adds the remedy if `text` ends with the sandbox's words for exhausted fuel. `activation` gives the command
 /// that sets the fuel, without `--fuel`.
 pub fn add(text: &mut String, method: Option<&str>, activation: impl FnOnce() -> String) {
-    let Some(limit) = limit_in(text) else { return };
+    if let Some(limit) = limit_in(text) {
+        add_for(text, limit, method, activation);
+    }
+}
+
+/// Adds the remedy for a shard that gives each command `limit` units of fuel.
+pub fn add_for(
+    text: &mut String,
+    limit: u64,
+    method: Option<&str>,
+    activation: impl FnOnce() -> String,
+) {
     text.extend(method.into_iter().flat_map(|name| [", in the method ", name]));
     text.push_str(": do less in one call (page through rows, or use an index)");
     if limit < MAX_FUEL_PER_COMMAND {

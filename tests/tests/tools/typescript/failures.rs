@@ -33,7 +33,8 @@ fn failures_of_timers_messages_callbacks_and_workflows_name_key_and_method() {
         let remedy = format!("fuel, in the method {method}: do less");
         let shown = || Some(get(path).text().to_string()).filter(|text| text.contains(&remedy));
         let shown = wait_for(&remedy, PATIENCE, shown);
-        assert!(shown.contains("--keyspace clock plugin activate clock 0.1.0 --fuel"), "{shown}");
+        let raise = "--keyspace clock plugin activate clock 0.1.0 --fuel 400000000`";
+        assert!(shown.contains(raise), "{shown}");
     }
     let failed = wait_for("all failures", PATIENCE, || {
         let calls = calls_in(&run("--output json plugin logs --failures").json());
