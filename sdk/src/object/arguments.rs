@@ -91,7 +91,7 @@ fn member_paths(text: &[u8]) -> Vec<u64> {
     paths
 }
 
-/// Whether a text has so many digits in a row that a float may round them. Fractions do not count.
+/// Whether a text has a run of digits that is long enough for a float to round it. Fractions do not count.
 pub fn has_long_number(text: &[u8]) -> bool {
     let is_digit = |byte: &&u8| byte.is_ascii_digit();
     let mut at = LONG_DIGITS - 1;

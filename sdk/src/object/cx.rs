@@ -32,7 +32,7 @@ impl QueryCx {
     }
 
     /// The [user](crate::QueryContext::caller) who called. `None` must get the least rights.
-    /// An end user or a webhook is none.
+    /// For an end user or a webhook it is `None`.
     #[must_use]
     pub fn caller(&self) -> Option<String> {
         call::with(|call| call.reader.caller()).filter(|name| name != web::CALLER)

@@ -7,7 +7,7 @@ use super::json::{self, shown};
 use crate::Failure;
 use crate::storage::{Key, KeyBytes};
 
-/// The most digits that a decimal has after its point. Any text with so many digits in all is read exactly.
+/// The most digits that a decimal has after its point. A text with at most this number of digits in all is read exactly.
 const DIGITS: u32 = Decimal::MAX_SCALE;
 
 /// The whole part, and the fraction in its smallest unit. So 1.5 and 1.50 are one key.

@@ -119,3 +119,22 @@ impl Ending {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use raft_kv_sdk::mail::{MAX_ANSWER_LEN, MAX_MESSAGE_LEN, MAX_STEP_ANSWER_LEN};
+
+    use super::{MAX_ANSWER_BYTES, MAX_STEP_ANSWER_BYTES};
+
+    #[test]
+    fn the_node_and_both_sdks_have_the_same_bounds_of_answers() {
+        assert_eq!(
+            [MAX_ANSWER_BYTES, MAX_STEP_ANSWER_BYTES],
+            [MAX_ANSWER_LEN, MAX_STEP_ANSWER_LEN]
+        );
+        let (step, child) = (MAX_STEP_ANSWER_LEN >> 20, MAX_MESSAGE_LEN >> 10);
+        let text = format!("a step keeps {step} MiB, and {child} KiB of a child");
+        let library = include_str!("../../../../sdk/typescript/src/workflows/replay.ts");
+        assert!(library.contains(&text), "{text}");
+    }
+}

@@ -114,7 +114,7 @@ fn functions(sources: &[Source]) -> Vec<Function<'_>> {
 
 /// The facts about the whole crate.
 struct Known<'a> {
-    /// `Table` and its aliases. An own type of that name is none.
+    /// `Table` and its aliases. A type of that name that the crate defines itself does not count.
     table_types: BTreeSet<String>,
     /// The tables of each object type.
     tables: BTreeMap<&'a Ident, Vec<&'a Ident>>,

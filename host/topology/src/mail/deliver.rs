@@ -11,6 +11,8 @@ use super::{
 
 /// No further letter runs once a mark keeps this many bytes of outcomes.
 const KEPT_BYTES: usize = 64 << 10;
+/// The longest answer of a handler that reaches a workflow's step below feature level 6.
+const LEVEL_5_STEP_ANSWER_BYTES: usize = 256 << 10;
 
 impl Deliver {
     /// The order for a channel's oldest letters, which must have one target slot. It takes those of the first
@@ -105,7 +107,7 @@ impl Deliver {
         };
         let most_bytes = match letter.is_step {
             true if self.keeps_long_answers => MAX_STEP_ANSWER_BYTES,
-            true => 256 << 10,
+            true => LEVEL_5_STEP_ANSWER_BYTES,
             false => MAX_ANSWER_BYTES,
         };
         let result = host.run(call)?;

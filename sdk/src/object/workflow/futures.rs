@@ -14,7 +14,7 @@ use super::journal::CANCELLED;
 use super::replay::{self, mismatch};
 use super::{questions, steps};
 use crate::Failure;
-use crate::mail::{Outcome, Refused};
+use crate::mail::{MAX_MESSAGE_LEN, MAX_STEP_ANSWER_LEN, Outcome, Refused};
 use crate::object::{Answer, Error, ErrorKind, Refusal, machine::Data};
 
 /// A step of a workflow. It begins when it is made, so two steps run at the same time if both are made before
@@ -97,9 +97,11 @@ impl<T: Answer> Future for Step<T> {
             None => Err(StepError::Cancelled),
             Some(Outcome::Refused(refused)) => Err(StepError::Refused(refused)),
             Some(Outcome::Unknown(reason)) => Err(StepError::Unknown(reason)),
-            Some(Outcome::Done(None)) if self.timed.is_none() => {
-                Err(StepError::Unknown("it took effect, but its answer is too long: a step keeps 2 MiB, and 256 KiB of a child".to_owned()))
-            }
+            Some(Outcome::Done(None)) if self.timed.is_none() => Err(StepError::Unknown(format!(
+                "it took effect, but its answer is too long: a step keeps {} MiB, and {} KiB of a child",
+                MAX_STEP_ANSWER_LEN >> 20,
+                MAX_MESSAGE_LEN >> 10
+            ))),
             Some(Outcome::Done(answer)) => match read(answer.as_deref()) {
                 Ok(answer) => {
                     if self.is_signal && !self.is_question {

@@ -68,7 +68,7 @@ fn whole(cause: Cause, secret: [u8; 16]) -> [u8; 32] {
 }
 
 impl Journal {
-    /// Gives a new run its cause. Its secret stays fresh, since a method's cause is none.
+    /// Gives a new run its cause. Its secret stays freshly drawn, since readers can see a method's cause.
     pub(super) fn take_cause(&mut self, context: &QueryContext<'_>, name: &str) {
         let (mut seed, workflow) = (bytes(self.seed), self.summary.workflow.as_bytes());
         let cause = cause::derive(context, &[b"run", name.as_bytes(), workflow]);
