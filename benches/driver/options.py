@@ -101,7 +101,7 @@ class Options:
     restate: Path | None = option(None, path, "objects, workflows: folder with Restate's npm packages")
     workerd: Path | None = option(None, path, "objects: folder with workerd's npm package")
     rows: int = option(1000, count, "objects: rows that a query sums")
-    steps: int = option(10_000, count, "workflows: steps of the longest run")
+    steps: int = option(10_000, count, "workflows: steps of the longest run; 3: only short")
     sleepers: int = option(1_000_000, count, "sleepers: sleeping runs")
     deploys: int = option(100, count, "age: versions to deploy")
     kills: int = option(10, count, "figures: leaders to kill")

@@ -24,6 +24,9 @@ from tables import figure, grid, ratios, system, work
 
 NODES, COUNTERS = 3, 500
 SHORT, MEDIUM = 3, 100
+LOCAL = "Restate, local steps"
+# The aim for short runs with the most callers, as a multiple of that system's rate.
+AIM = 1
 # The steps at each end of a run that the workflows time.
 TIMED = 200
 PATIENCE_SECONDS = 1800
@@ -90,10 +93,13 @@ def compare(bench: Bench, systems: Mapping[str, System]) -> None:
 
     for warm_up in measures(SHORT, most).values():
         warm_up()
-    works = [*((SHORT, callers) for callers in options.callers), (MEDIUM, most)]
+    works = [(SHORT, callers) for callers in options.callers]
+    if options.steps > SHORT:
+        works.append((MEDIUM, most))
     bench.interleave({title(*one): measures(*one) for one in works})
-    for name, one in main.items():
-        bench.record((title(options.steps, 1), name), one.closed_loop(options.steps, 1, 0))
+    if options.steps > SHORT:
+        for name, one in main.items():
+            bench.record((title(options.steps, 1), name), one.closed_loop(options.steps, 1, 0))
 
 
 def measure(bench: Bench) -> None:
@@ -106,14 +112,24 @@ def measure(bench: Bench) -> None:
         if peer := bench.optional("Restate", restate.start):
             with peer:
                 systems["Restate"] = System(peer, partial(on_restate, "calls"))
-                systems["Restate, local steps"] = System(peer, partial(on_restate, "local"))
+                systems[LOCAL] = System(peer, partial(on_restate, "local"))
                 compare(bench, systems)
         else:
             compare(bench, systems)
 
 
+def against_the_aim(results: Results) -> str:
+    short = title(SHORT, max(results.options.callers))
+    ratio = results.ratio((short, "RaftKV"), (short, LOCAL), "rate")
+    if ratio is None:
+        return ""
+    rate = f"**{ratio:.2f}** times the rate of Restate's local steps"
+    return f"With {short}, RaftKV has {rate}. The aim is {AIM}."
+
+
 def describe(results: Results) -> Section:
-    longest = results.cases(title(results.options.steps, 1))
+    steps = results.options.steps
+    longest = results.cases(title(steps, 1)) if steps > SHORT else []
     running = {
         "work": work,
         "system": system,
@@ -132,10 +148,15 @@ def describe(results: Results) -> Section:
         "late step (ms)": figure("late", 2),
         "late : early": figure("growth", 2),
     }
+    ends = (
+        f"One long run. An early step is the mean of the first {TIMED}, "
+        f"and a late step that of the last {TIMED}."
+    )
     return [
         method(results),
         grid(results, [case for case in results.cases() if case not in longest], running),
-        f"One long run. An early step is the mean of the first {TIMED}, and a late step that of the last {TIMED}.",
+        against_the_aim(results),
+        ends if longest else "",
         grid(results, longest, one_run),
     ]
 
