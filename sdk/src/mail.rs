@@ -62,6 +62,9 @@ pub(crate) mod status {
     pub(crate) const TOO_MANY_DESTINATIONS: u32 = 4;
     /// From the stub in a TypeScript plugin without messages.
     pub(crate) const NO_MESSAGES: u32 = 5;
+    /// The host takes a run's first turn within this command.
+    #[cfg(any(feature = "objects", not(target_arch = "wasm32")))]
+    pub(crate) const TURN_FOLLOWS: u32 = 6;
 }
 
 /// The bits that `send_for` takes beside the kind of destination.
@@ -238,6 +241,15 @@ impl Context<'_> {
         message: Message<'_>,
     ) -> Result<(), Failure> {
         self.send_by(message, |message| self.backend().send_for(cause, flags, message))
+    }
+
+    /// Asks the host to run the callback of this token right after the command, and to keep either both or neither.
+    /// Only a node at feature level 6 agrees, for a client's command outside a transaction. If the callback fails, it
+    /// runs the command again, and refuses.
+    #[cfg(feature = "objects")]
+    pub(crate) fn ask_for_first_turn(&self, token: &[u8]) -> bool {
+        let request = Message::new(Destination::Own, &[], &[]).with_token(token);
+        self.backend().send_for(&[], flags::TURN, &request) == status::TURN_FOLLOWS
     }
 
     fn send_by(

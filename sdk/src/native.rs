@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 
-use crate::mail::Message;
+use crate::mail::{Message, status};
 use crate::values;
 use crate::{
     Context, Failure, Level, Migrate, Migration, Place, QueryContext, Response, ScanRange,
@@ -94,6 +94,13 @@ pub trait Host {
     /// The same for the ABI's `send_for`. A host that is never restored can ignore the cause.
     fn send_message_for(&mut self, _cause: &[u8], message: &Message<'_>) -> u32 {
         self.send_message(message)
+    }
+
+    /// Whether the host runs the callback of this token as a part of the running command, for the first turn of a
+    /// workflow run. Otherwise the command asks for that turn with a message.
+    #[doc(hidden)]
+    fn takes_first_turn(&mut self, _token: &[u8]) -> bool {
+        false
     }
 
     /// The record of the ABI's `origin`, if the running command is a message or a callback.
@@ -237,9 +244,13 @@ impl<'h> Backend<'h> {
         self.0.borrow_mut().send_message(message)
     }
 
-    /// A test host knows a workflow's messages by their tokens.
+    /// A test host knows a workflow's messages by their tokens. Only the request for a first turn has no key.
     pub(crate) fn send_for(&self, cause: &[u8], _flags: u32, message: &Message<'_>) -> u32 {
-        self.0.borrow_mut().send_message_for(cause, message)
+        let mut host = self.0.borrow_mut();
+        if !message.key.is_empty() {
+            return host.send_message_for(cause, message);
+        }
+        if host.takes_first_turn(message.token) { status::TURN_FOLLOWS } else { status::INVALID }
     }
 
     pub(crate) fn origin(&self, record: &mut Vec<u8>) -> bool {

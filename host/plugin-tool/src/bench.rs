@@ -198,6 +198,7 @@ impl<'a> Bench<'a> {
             key: self.module.info().takes_key.then(|| command.key.clone()),
             caller: command.caller.clone(),
             is_wake: false,
+            may_take_turn: false,
         }
     }
 

@@ -73,6 +73,7 @@ impl Command {
             key: Some(key),
             caller,
             is_wake,
+            may_take_turn: false,
         }
     }
 }

@@ -198,6 +198,7 @@ impl Host<'_> {
             key: Some(key.into()),
             caller: caller.map(Bytes::from),
             is_wake: what == What::Wake,
+            may_take_turn: false,
         };
         let storage = Box::new(std::mem::take(&mut self.storage));
         let (module, limits) = (self.module, self.limits);

@@ -3,6 +3,7 @@
 //! The [crate's documentation](crate) argues why results cannot depend on the batching.
 
 mod config;
+mod first_turn;
 
 use std::mem;
 use std::sync::Arc;
@@ -17,11 +18,13 @@ use super::instance::{Ended, Instance, Visit};
 use super::limits::Limits;
 use super::memory::MemoryStorage;
 use super::module::{ModuleHash, PluginModule};
-use super::origin::reset_effort;
+use super::origin::{Origin, reset_effort};
 use super::run_ends::RunEnd;
 use super::state::{Call, Entry, Job};
 use super::storage::PluginStorage;
 use super::trap_clock::TrapClock;
+
+pub(super) use first_turn::{FirstTurn, Starter};
 
 /// Linear memory that kept instances may hold together between batches.
 pub(super) const MAX_KEPT_BYTES: usize = 32 << 20;
@@ -30,6 +33,9 @@ pub(super) const LEAST_KEPT_BYTES: usize = 1 << 20;
 /// Work before the first pull recurs with each clean call. Beyond this it counts for scheduling, though
 /// never for a result.
 const FREE_SETUP_FUEL: u64 = 100_000;
+
+/// The origin of a module's clean calls, and the image that kept instances are reset to, if any.
+type Start<'m> = (&'m Origin, Option<&'m Image>);
 
 /// The outcome of a batch of commands.
 pub struct BatchOutcome {
@@ -51,8 +57,8 @@ pub struct BatchOutcome {
     pub wake_fuel: u64,
     /// Linear memory of the instance that is kept, in bytes; 0 if none is.
     pub memory_bytes: usize,
-    /// Set if the only call was a callback that has ended a workflow run.
-    pub run_end: Option<RunEnd>,
+    /// The workflow runs that callbacks and first turns have ended.
+    pub run_ends: Vec<RunEnd>,
 }
 
 /// The result of one query.
@@ -236,7 +242,8 @@ impl Executor {
     }
 
     #[inline]
-    fn outcome_of(&self, module: &PluginModule, job: Job) -> BatchOutcome {
+    fn outcome_of(&self, module: &PluginModule, mut job: Job) -> BatchOutcome {
+        job.run_ends.extend(job.run_end.take());
         let kept = self.kept.last().filter(|(hash, _)| *hash == module.hash());
         let memory_bytes = kept.map_or(0, |(_, instance)| instance.memory_bytes());
         BatchOutcome {
@@ -247,7 +254,7 @@ impl Executor {
             fuel: job.fuel,
             trap_fuel: job.trap_fuel,
             wake_fuel: job.wake_fuel,
-            run_end: job.run_end,
+            run_ends: job.run_ends,
             memory_bytes,
         }
     }
@@ -334,7 +341,7 @@ impl Executor {
             fuel,
             trap_fuel: 0,
             wake_fuel: 0,
-            run_end: None,
+            run_ends: Vec::new(),
             memory_bytes: 0,
         })
     }
@@ -448,17 +455,34 @@ impl Executor {
             return Ok(());
         }
         let origin = module.origin()?;
-        let image = origin.image(&budget.limits).filter(|_| !is_fresh);
+        let start = (origin, origin.image(&budget.limits).filter(|_| !is_fresh));
         while !job.is_done() {
-            match image {
-                Some(image) => self.run_clean(module, image, budget, job)?,
-                None => {
-                    job.fuel += origin.effort();
-                    run_alone(module, budget, job)?;
-                }
+            // A module that asks for reuse gets the offer on no replica, whichever instance runs it.
+            let is_offered =
+                job.calls[job.results.len()].may_take_turn && !module.reuses_instances();
+            if !(is_offered && self.run_with_turn(module, start, budget, job)?) {
+                self.run_next(module, start, budget, job)?;
             }
-            job.fuel += mem::take(&mut job.setup_fuel).saturating_sub(FREE_SETUP_FUEL);
         }
+        Ok(())
+    }
+
+    /// Runs the next command on a clean instance.
+    fn run_next(
+        &mut self,
+        module: &PluginModule,
+        (origin, image): Start<'_>,
+        budget: &mut Budget,
+        job: &mut Job,
+    ) -> Result<(), HostError> {
+        match image {
+            Some(image) => self.run_clean(module, image, budget, job)?,
+            None => {
+                job.fuel += origin.effort();
+                run_alone(module, budget, job)?;
+            }
+        }
+        job.fuel += mem::take(&mut job.setup_fuel).saturating_sub(FREE_SETUP_FUEL);
         Ok(())
     }
 
@@ -591,7 +615,8 @@ fn run_one(
                 job.push(Err(failure), 0);
             }
         }
-        Visit::Returned | Visit::TrappedAfterTheEnd if job.results.len() > before => {}
+        Visit::Returned | Visit::TrappedAfterTheEnd
+            if job.results.len() > before || matches!(job.first_turn, FirstTurn::Due(_)) => {}
         Visit::Returned | Visit::TrappedAfterTheEnd => {
             let message = "it returned before it took a command";
             job.push(Err(PluginFailure::of(FailureKind::BadCall, message)), 0);

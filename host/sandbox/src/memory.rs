@@ -201,7 +201,7 @@ impl PluginStorage for MemoryStorage {
     }
 
     fn wake_at(&mut self, time_ms: u64) -> Result<(), StorageError> {
-        self.wake_ms = Some(time_ms);
+        self.wake_ms = Some(self.wake_ms.map_or(time_ms, |earlier| earlier.min(time_ms)));
         Ok(())
     }
 

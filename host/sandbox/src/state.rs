@@ -4,7 +4,7 @@
 //! - `job.results.len()` is the position in the batch of the command that runs, or else of the one
 //!   that comes next. Results are pushed once and never touched again.
 //! - While the phase is `Running`, the storage has a command layer open; else it has none, and no
-//!   scan is open.
+//!   scan is open. Only a command that waits for its [first turn](FirstTurn) leaves its layer open.
 //! - `job.events` holds the events of sealed commands, and after them those of the running one.
 //! - In the phase `Over` nothing that the plugin does can reach a result any more.
 
@@ -19,6 +19,7 @@ use super::abi;
 use super::environment::Environment;
 use super::error::{FailureKind, HostError, PluginFailure, PluginResult, Stop, StorageError};
 use super::events::{Event, Events, HEADER_LEN};
+use super::executor::{FirstTurn, Starter};
 use super::limits::{
     Limits, MAX_EMITTED_BYTES, MAX_ENTRY_COST, MAX_LOG_LINE_BYTES, MAX_OUTPUT_BYTES,
     MAX_TABLE_ELEMENTS, MAX_WRITES, MAX_WRITTEN_BYTES, WRITE_OVERHEAD_BYTES,
@@ -56,6 +57,8 @@ pub struct Call {
     pub caller: Option<Bytes>,
     /// Whether the host sent it for the slot's wake time. It then has no key and no caller.
     pub is_wake: bool,
+    /// Whether a workflow run that it starts may take its first turn within it. Replicas must agree on this.
+    pub may_take_turn: bool,
 }
 
 impl Call {
@@ -143,6 +146,9 @@ pub(super) struct Job {
     pub(super) inline_run: InlineRun,
     /// If its only call is a callback that ends a workflow run.
     pub(super) run_end: Option<RunEnd>,
+    /// The runs that have ended in their first turns.
+    pub(super) run_ends: Vec<RunEnd>,
+    pub(super) first_turn: FirstTurn,
     /// The trace contexts of the calls that have one, by rising position.
     pub(super) traces: Vec<(usize, Bytes)>,
 }
@@ -185,6 +191,8 @@ impl Job {
             stored_call: None,
             inline_run: InlineRun::default(),
             run_end: None,
+            run_ends: Vec::new(),
+            first_turn: FirstTurn::Withheld,
             traces: Vec::new(),
         }
     }
@@ -403,7 +411,11 @@ impl GuestState {
         if names_run {
             self.job.inline_run.expect(self.job.results.len());
         }
-        self.job.storage.begin(slot);
+        if matches!(self.job.first_turn, FirstTurn::Joining) {
+            self.job.first_turn = FirstTurn::Withheld;
+        } else {
+            self.job.storage.begin(slot);
+        }
         self.written_bytes = 0;
         self.writes = 0;
         if std::mem::take(&mut self.sends) > 0 {
@@ -482,9 +494,19 @@ impl GuestState {
             None => Ok(response),
         };
         let is_kept = result.is_ok() && self.job.entry != Entry::Query;
+        self.job.charge_entry(self.reads.total());
+        let emitted_bytes = self.emitted_bytes;
+        let held_bytes = self.written_bytes + self.writes * WRITE_OVERHEAD_BYTES + emitted_bytes;
         if is_kept {
             if let Some(time_ms) = self.wake_ms {
                 self.job.storage.wake_at(time_ms)?;
+            }
+            if let (FirstTurn::Asked(token), Ok(response)) = (&self.job.first_turn, &result) {
+                let (token, response) = (token.clone(), response.clone());
+                let starter = Starter { token, response, held_bytes, emitted_bytes };
+                self.job.first_turn = FirstTurn::Due(Box::new(starter));
+                (self.job.until, self.phase) = (self.job.results.len(), Phase::Idle);
+                return Ok(());
             }
             self.job.storage.seal();
             if let Some(RunEnd::Failed(error)) = &self.job.run_end {
@@ -493,9 +515,6 @@ impl GuestState {
         } else {
             self.discard();
         }
-        self.job.charge_entry(self.reads.total());
-        let held_bytes =
-            self.written_bytes + self.writes * WRITE_OVERHEAD_BYTES + self.emitted_bytes;
         self.job.push(result, if is_kept { held_bytes } else { 0 });
         self.phase = Phase::Idle;
         Ok(())

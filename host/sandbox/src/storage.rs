@@ -73,7 +73,7 @@ pub trait PluginStorage: Any + Send {
     fn delete(&mut self, key: &[u8]) -> Result<(), StorageError>;
 
     /// Lowers the slot's wake time in the command's layer, or sets it if there is none. The executor
-    /// calls it at most once for a command, right before `seal`.
+    /// calls it at most once for a command and once for its first turn, when they have succeeded.
     ///
     /// # Errors
     /// If the state cannot be read, or the storage serves only queries.

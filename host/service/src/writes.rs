@@ -19,7 +19,7 @@ use raft_kv_peer::{Forward, Network};
 use raft_lite::{Command, CommandOutcome, MultiRaft, NodeId, Rejection};
 
 use super::{
-    Admission, CallOptions, KeyspaceRoute, LocalNode, Reply, Routing, ServiceError,
+    Admission, CallOptions, KeyspaceRoute, LocalNode, MetaWatch, Reply, Routing, ServiceError,
     handles::Handles,
     proposals::{Proposals, Turn},
     reads::Reads,
@@ -50,6 +50,7 @@ pub(super) struct Writes {
     network: Arc<Network>,
     machine: Arc<Machine>,
     here: NodeId,
+    meta: Arc<MetaWatch>,
     routing: Arc<Routing>,
     admission: Arc<Admission>,
     proposals: Arc<Proposals>,
@@ -63,6 +64,7 @@ impl Writes {
             network: Arc::clone(&node.network),
             machine: Arc::clone(&node.machine),
             here: node.info.number,
+            meta: Arc::clone(&handles.meta),
             routing: Arc::clone(&handles.routing),
             admission: Arc::clone(&handles.admission),
             proposals: Arc::clone(&handles.proposals),
@@ -79,7 +81,7 @@ impl Writes {
         Asked { commands, operations }: Asked<'_>,
         options: CallOptions,
     ) -> Vec<Reply> {
-        let commands = for_log_of(route, commands, options);
+        let commands = for_log_of(route, commands, options, self.meta.level());
         let all = Asked { commands: &commands, operations };
         if options.makes_room || operations.iter().all(removes) {
             return self.propose_in_parts(route, all, None, options).await;

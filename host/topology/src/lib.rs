@@ -45,8 +45,8 @@ pub use keyspace::{Keyspace, KeyspaceId, MAX_KEYSPACE_SLOTS};
 pub use lineage::{Generation, INDEXES_SKIPPED, LastKnown, Lineage, MAX_RESTORED_INDEX};
 pub use ownership::unowned;
 pub use plugin_fit::{
-    DECLARED_KV_PROTOCOL, ETCD_PLUGIN, KV_PLUGIN, KV_PROTOCOL, LOSS, Protocols, WAKE_PROTOCOL,
-    check_caller, check_protocol, wake_command,
+    DECLARED_KV_PROTOCOL, ETCD_PLUGIN, FIRST_TURN_PROTOCOL, KV_PLUGIN, KV_PROTOCOL, LOSS,
+    Protocols, WAKE_PROTOCOL, check_caller, check_protocol, wake_command,
 };
 pub use raft_kv_formats::{keyspace::EventMode, rows};
 pub use record::{

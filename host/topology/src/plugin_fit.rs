@@ -19,6 +19,8 @@ pub const KV_PROTOCOL: u32 = 1;
 pub const DECLARED_KV_PROTOCOL: u32 = 5;
 /// The `protocol` of a wake. No request has this field, so a client cannot make one.
 pub const WAKE_PROTOCOL: u32 = 2;
+/// From feature level 6, the `protocol` of a client's own command that may take the first turn of a workflow run.
+pub const FIRST_TURN_PROTOCOL: u32 = 6;
 
 /// The first words of each break by which a switch loses stored values.
 pub const LOSS: &str = "values are lost";
@@ -53,7 +55,7 @@ pub fn check_caller(command: &Command, plugin_takes_caller: bool) -> Result<(), 
 /// Rejects a command that a node encoded for another plugin than the one at its log index.
 pub fn check_protocol(command: &Command, plugin: Protocols) -> Result<(), Rejection> {
     match command.protocol {
-        0 => Ok(()),
+        0 | FIRST_TURN_PROTOCOL => Ok(()),
         KV_PROTOCOL if plugin.is_named_kv => Ok(()),
         DECLARED_KV_PROTOCOL if plugin.is_kv => Ok(()),
         WAKE_PROTOCOL if plugin.takes_wakes => Ok(()),

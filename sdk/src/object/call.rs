@@ -32,8 +32,8 @@ pub(super) struct Running<'c, 'h> {
     pub(super) is_own_work: fn(&QueryContext<'_>) -> bool,
     /// The addresses of the fields that have got a new value.
     pub(super) replaced: RefCell<BTreeSet<usize>>,
-    /// The workflow runs that advance when the method has returned.
-    pub(super) due_runs: RefCell<Vec<String>>,
+    /// The workflow runs that advance when the method has returned, each with whether it has only been started.
+    pub(super) due_runs: RefCell<Vec<(String, bool)>>,
 }
 
 /// Restores the previous `CURRENT` on drop, also on a panic.

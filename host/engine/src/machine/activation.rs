@@ -506,6 +506,7 @@ impl Switch<'_> {
             key: None,
             caller: None,
             is_wake: false,
+            may_take_turn: false,
         }
     }
 }

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use raft_kv_sandbox::{Accounting, Call, PluginModule, Protocol, Seed};
 use raft_kv_storage::{ApplyState, ShardRecord, Slot};
 use raft_kv_topology::{
-    KV_PLUGIN, Protocols, WAKE_PROTOCOL, caller_in, check_caller, check_key, check_protocol,
+    FIRST_TURN_PROTOCOL, KV_PLUGIN, Protocols, WAKE_PROTOCOL, caller_in, check_caller, check_key,
+    check_protocol,
     mail::{self, MAIL_PROTOCOL},
     trace_in,
     transaction::{self, TRANSACTION_PROTOCOL},
@@ -264,5 +265,6 @@ pub(super) fn call(
         key: command.key.clone(),
         caller: caller_in(command),
         is_wake: command.protocol == WAKE_PROTOCOL,
+        may_take_turn: command.protocol == FIRST_TURN_PROTOCOL,
     }
 }

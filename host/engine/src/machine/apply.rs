@@ -351,8 +351,11 @@ impl Machine {
             wake_fuel,
             memory_bytes,
             events,
-            ..
+            run_ends,
         } = outcome;
+        for end in run_ends {
+            tally.lock().count_run(end);
+        }
         meter.count_commands(&results, fuel, started.elapsed());
         let storage: Box<dyn Any> = storage;
         let mut overlay = storage

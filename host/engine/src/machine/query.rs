@@ -346,6 +346,7 @@ pub(super) fn call_of(shard: &Shard, applied: &ApplyState, query: Query) -> Call
         key: query.key,
         caller: query.caller,
         is_wake: false,
+        may_take_turn: false,
     }
 }
 

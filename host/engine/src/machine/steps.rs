@@ -230,7 +230,7 @@ impl Steps<'_> {
             .run_for(self.shard.tenant(), |executor| job(executor, overlay))?;
         let storage: Box<dyn Any> = outcome.storage;
         self.overlay = Some(storage.downcast().expect("the executor gives back what it was given"));
-        if let Some(end) = outcome.run_end.take() {
+        for end in outcome.run_ends {
             self.plugin.tally.lock().count_run(end);
         }
         self.calls += 1;

@@ -42,6 +42,7 @@ impl Executor {
             key: None,
             caller: None,
             is_wake: false,
+            may_take_turn: false,
         };
         let mut job =
             Job::new(Entry::ValidateConfig, vec![call], Box::new(MemoryStorage::default()));

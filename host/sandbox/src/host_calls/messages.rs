@@ -7,6 +7,7 @@ use wasmtime::Linker;
 use super::{Guest, deliver, parts, window};
 use crate::engine::SlotRule;
 use crate::error::Stop;
+use crate::executor::FirstTurn;
 use crate::state::{Entry, GuestState};
 use crate::{Outgoing, abi, fuel};
 
@@ -31,6 +32,8 @@ const TURN: u32 = 0x400;
 
 const TOO_LARGE: u32 = 2;
 const INVALID_NAME: u32 = 3;
+/// The result for a turn's letter without a key, if the command is to take that turn. Otherwise it is invalid.
+const TURN_FOLLOWS: u32 = 6;
 
 /// The buffers of a message, as pointers and lengths: its destination, key, payload, sending key and token.
 type Buffers = [(u32, u32); 5];
@@ -97,6 +100,10 @@ fn send(
         || key.len().max(from.len()).max(cause_bytes) > MAX_ROUTING_KEY_BYTES
     {
         return Ok(TOO_LARGE);
+    }
+    if flags & TURN != 0 && key.is_empty() && matches!(state.job.first_turn, FirstTurn::Offered) {
+        state.job.first_turn = FirstTurn::Asked(Bytes::copy_from_slice(token));
+        return Ok(TURN_FOLLOWS);
     }
     let Some(to) = name_of(kind, to).filter(|_| !key.is_empty()) else { return Ok(INVALID_NAME) };
     let cause = match own_cause {

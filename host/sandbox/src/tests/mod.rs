@@ -4,6 +4,7 @@ mod batching;
 mod behaviour;
 mod costs;
 mod failures;
+mod first_turns;
 mod hostile;
 mod hostile_commands;
 mod images;

@@ -107,6 +107,7 @@ pub(super) fn call(payload: impl AsRef<[u8]>) -> Call {
         key: None,
         caller: None,
         is_wake: false,
+        may_take_turn: false,
     }
 }
 

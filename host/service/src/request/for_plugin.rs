@@ -7,7 +7,8 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use raft_kv_common::trace::CallerTrace;
-use raft_kv_topology::{DECLARED_KV_PROTOCOL, add_trace};
+use raft_kv_proto::FeatureLevel;
+use raft_kv_topology::{DECLARED_KV_PROTOCOL, FIRST_TURN_PROTOCOL, add_trace};
 use raft_lite::Command;
 
 use crate::{CallOptions, Caller, metrics::OperationKind, routing::ShardRoute};
@@ -52,6 +53,7 @@ pub(crate) fn for_log_of<'a>(
     route: &ShardRoute,
     commands: &'a [Command],
     options: CallOptions,
+    level: FeatureLevel,
 ) -> Cow<'a, [Command]> {
     let caller = route.takes_caller().then(|| caller_of(options, Some(route)));
     let mut commands = for_log(commands, route.takes_key(), caller);
@@ -59,7 +61,18 @@ pub(crate) fn for_log_of<'a>(
         let of_client = commands.to_mut().iter_mut().filter(|command| command.protocol == 0);
         of_client.for_each(|command| add_trace(command, &trace));
     }
+    if route.may_send {
+        offer_first_turns(&mut commands, level);
+    }
     commands
+}
+
+/// Lets clients' commands take the first turns of the runs that they start, once all replicas can.
+fn offer_first_turns(commands: &mut Cow<'_, [Command]>, level: FeatureLevel) {
+    if level >= FeatureLevel::DEFAULTS {
+        let of_client = commands.to_mut().iter_mut().filter(|command| command.protocol == 0);
+        of_client.for_each(|command| command.protocol = FIRST_TURN_PROTOCOL);
+    }
 }
 
 /// Commands with their routing keys only if the plugin takes them, and with `caller`.
@@ -89,6 +102,19 @@ mod tests {
         let commands = [Command::default()];
         assert!(matches!(for_log(&commands, false, None), Cow::Borrowed(_)));
         assert_eq!(for_log(&commands, false, Some("alice".into()))[0].caller, Some("alice".into()));
+    }
+
+    #[test]
+    fn only_clients_commands_take_first_turns_and_only_from_level_6() {
+        let commands =
+            [0, DECLARED_KV_PROTOCOL].map(|protocol| Command { protocol, ..Command::default() });
+        for (level, own) in
+            [(FeatureLevel::SAFETY, 0), (FeatureLevel::DEFAULTS, FIRST_TURN_PROTOCOL)]
+        {
+            let mut logged = Cow::Borrowed(&commands[..]);
+            offer_first_turns(&mut logged, level);
+            assert_eq!([logged[0].protocol, logged[1].protocol], [own, DECLARED_KV_PROTOCOL]);
+        }
     }
 
     #[test]

@@ -14,7 +14,7 @@ use super::journal::{
     INTERRUPTED, Journal, MAX_RUN_BYTES, MAX_VALUE_BYTES, Resend, Status, Turns, cut,
 };
 use super::store::{RETRY_MS, RunId, TIMER_PREFIX, recall_key};
-use super::turns::{ask, take_at_once};
+use super::turns::{ask, take_at_once, take_first};
 use super::{holds, questions, resume};
 use crate::http::RECALLED;
 use crate::mail::{Outcome, Refused};
@@ -29,7 +29,7 @@ const MAX_NAME_BYTES: usize = 256;
 /// Leaves room in the keys of all rows that a run will need.
 const MAX_KEY_BYTES: usize = 16 * 1024;
 const MAX_SIGNALS: usize = 10_000;
-/// So many restarts in a row without a step are an endless loop.
+/// A run counts as an endless loop after this number of restarts in a row without a step.
 pub(super) const MAX_RESTARTS: usize = 200;
 /// The step in the token of a turn's letter.
 pub(crate) const TURN: usize = u32::MAX as usize;
@@ -173,20 +173,25 @@ pub(super) fn change(
 fn defer(call: &Running<'_, '_>, run: RunId<'_>, journal: &mut Journal) -> Result<(), Failure> {
     call.require_alive();
     run.put(call.writer(), journal)?;
-    let mut due = call.due_runs.borrow_mut();
-    if !due.iter().any(|name| name == run.name) {
-        due.push(run.name.to_owned());
+    let (mut due, is_start) = (call.due_runs.borrow_mut(), journal.turns.counts.inputs == 0);
+    match due.iter().position(|(name, _)| name == run.name) {
+        Some(place) => due[place].1 = is_start,
+        None => due.push((run.name.to_owned(), is_start)),
     }
     Ok(())
 }
 
 /// Asks for the turns of the runs that a method has started, signalled or cancelled.
 pub(in crate::object) fn advance_due(call: &Running<'_, '_>) -> Result<(), Failure> {
-    for name in &call.due_runs.take() {
+    let due = call.due_runs.take();
+    for (name, is_start) in &due {
         let run = RunId { object: call.object, name };
+        // The turn writes the run's other rows.
+        if *is_start && due.len() == 1 && call.writer().ask_for_first_turn(&run.token(0, TURN)) {
+            continue;
+        }
         let mut journal = run.require(call.reader)?;
-        let is_start = journal.turns.counts.inputs == 0;
-        ask(call.writer(), run, &mut journal, is_start)?;
+        ask(call.writer(), run, &mut journal, *is_start)?;
         run.save(call.writer(), &mut journal, None, false)?;
     }
     Ok(())
@@ -235,6 +240,10 @@ pub(crate) fn on_callback<O: Methods>(
     outcome: Outcome,
 ) -> Result<Response, Failure> {
     let (run, mut news) = ((added::scope::<O>(token.of.as_bytes())?, token.name), String::new());
+    // The letter for a turn has no callback with this outcome.
+    if token.step == TURN && matches!(outcome, Outcome::Done(None)) {
+        return take_first::<O>(context, run).map(|()| Response::empty());
+    }
     let text = |prefix| command.strip_prefix(prefix).map(String::from_utf8_lossy);
     // Whether this ends a step that the journal no longer has.
     let mut is_stray = token.step != TURN && text(TRIED).is_none();

@@ -1,4 +1,5 @@
-//! Gives a run its turns: on the leader's *runner*, which a letter asks, or within the callback of an early step.
+//! Gives a run its turns: on the leader's *runner*, which a letter asks, or within the command of its start or of an
+//! early step's answer.
 //!
 //! The runner calls the query `$turn` until it has a decision, and the letter's callback stores that.
 //! `docs/plugin-abi.md` has the bytes.
@@ -14,9 +15,11 @@ use super::runs::{Code, TURN, code_of};
 use super::store::{RunId, summary_key};
 use crate::mail::{Destination, Message, flags};
 use crate::object::call::Running;
+use crate::object::machine::key_text;
 use crate::object::rows::Address;
 use crate::object::{Methods, added, json};
 use crate::storage::Key;
+use crate::timers::Scope;
 use crate::{Context, Failure, QueryContext, Response};
 
 /// The first byte of a request that goes on with a turn, and of one that only replays.
@@ -46,11 +49,26 @@ thread_local! {
     static PARKED: RefCell<Option<Vec<Parked>>> = const { RefCell::new(None) };
 }
 
-/// Has a short run see an answer within its callback, which saves the runner's commit.
+/// Takes the first turn of a run whose method has just ended, and has stored only its journal.
+pub(super) fn take_first<O: Methods>(
+    context: &Context<'_>,
+    (scope, name): (&'static Scope, &str),
+) -> Result<(), Failure> {
+    let key = context.key();
+    let run = RunId { object: Address { scope, key: key_text(&key)? }, name };
+    let journal = run.require(context)?;
+    let workflow = journal.summary.workflow.clone();
+    Running::new::<O>((context, Some(context)), run.object, &workflow).run(|| {
+        let mut journal = take_at_once(context, code_of::<O>(scope), run, journal)?;
+        run.save(context, &mut journal, None, false)
+    })
+}
+
+/// Has a short run take its turn within a callback, which saves the runner's commit.
 ///
 /// The decision is one that the runner could have made. After a fault nothing is stored: the runner meets the same
-/// fault and reports it. After a trap or a failure the node calls again with `$aside`, which leaves the turn to the
-/// runner. No other command has that second chance, so no other takes a turn.
+/// fault and reports it. After a trap or a failure the node leaves the turn to the runner: it calls a step's callback
+/// again with `$aside`, and runs a start again. No other command has that second chance, so no other takes a turn.
 pub(super) fn take_at_once(
     context: &Context<'_>,
     code: Code,

@@ -268,3 +268,25 @@ fn a_run_asks_again_only_once_its_letter_has_waited_for_ten_minutes() {
     }
     assert!((600_000..1_200_000).contains(&shard.time_ms), "{}", shard.time_ms);
 }
+
+#[test]
+fn a_first_turn_within_the_start_decides_as_the_runner_does() {
+    for seed in 0..60 {
+        let rounds = [draw(&mut Random::from_seed([seed; 32]), 2, &mut 0)];
+        let [at_once, by_runner] = [true, false].map(|takes_first_turns| {
+            let mut shard = Shard::new(100_000_000);
+            shard.takes_first_turns = takes_first_turns;
+            shard.call(&format!("begin {}", json!({ "rounds": rounds })));
+            if !takes_first_turns {
+                let letter = shard.sent.pop().filter(Letter::is_turn).unwrap();
+                let decision = shard.turn(&letter, b'n', 1).unwrap();
+                shard.call_back(&letter, Ok(decision));
+            }
+            let shown = [&br#"$run {"key":"p","name":"run"}"#[..], br#"$runs {"limit":9}"#]
+                .map(|query| String::from_utf8(shard.inspect(query)).unwrap());
+            let parts = |it: Letter| [it.key, it.payload, it.from, it.token, it.cause];
+            (shown, Vec::from_iter(shard.sent.into_iter().map(parts)))
+        });
+        assert_eq!(at_once, by_runner, "seed {seed}");
+    }
+}

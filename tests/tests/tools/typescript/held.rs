@@ -200,6 +200,8 @@ fn a_long_run_shows_its_turn_its_pages_and_the_attempts_of_a_step() {
     let mut club = Club(node.env(FAILPOINTS, without(&["messages"])).start());
     stdout_of(&mut project().tool(&format!("deploy --endpoints {}", club.0.endpoint())));
     club.run("keyspace grant club --endpoint api");
+    club.run("object call bob join");
+    assert_eq!(club.json("workflow show bob run")[0]["steps"][0]["kind"], "signal");
     club.run("object call ada order");
     let turn = club.json("outbox list --sender ada --path run").remove(0);
     assert_eq!(

@@ -98,3 +98,26 @@ fn a_turn_that_is_too_much_for_its_callback_is_no_failure() {
     );
     assert_eq!(run(&node, "plugin logs --failures", 0).text(), "");
 }
+
+#[test]
+#[ignore = "needs a compiler for wasm32: make test runs it if there is one"]
+fn a_start_takes_the_first_turn_along() {
+    let node = boards().env("RAFTKV_FAILPOINTS", "task-messages=sleep(3600000)").start();
+    run(&node, "object call a Job.toil name=soon", 0);
+    let shown = run(&node, "--output json workflow show a soon", 0).json().remove(0);
+    assert_eq!(shown["steps"][0]["method"], "Job.rounds", "{shown}");
+}
+
+#[test]
+#[ignore = "needs a compiler for wasm32: make test runs it if there is one"]
+fn a_first_turn_that_traps_does_not_fail_its_start() {
+    let node = boards().start();
+    run(&node, "object call a Job.strain name=hard", 0);
+    let ended = run(&node, "--output json workflow wait a hard --within 1m", 0).json().remove(0);
+    assert_eq!(ended["result"], 19_999_999);
+    assert_eq!(run(&node, "plugin logs --failures", 0).text(), "");
+    run(&node, "object call a Job.strain name=held", 0);
+    wait_for("the hold", PATIENCE, || {
+        (listed(&node, "status=held") == [["a", "held"]]).then_some(())
+    });
+}

@@ -32,6 +32,10 @@ pub struct Shard {
     pub time_ms: u64,
     /// Bounds the steps of a decision.
     pub fuel: u64,
+    /// Whether a start takes its run's first turn along, as on a node at feature level 6.
+    pub takes_first_turns: bool,
+    /// The token for which the running command has asked that.
+    first_turn: Option<Vec<u8>>,
     index: u64,
     key: Vec<u8>,
     origin: Option<Vec<u8>>,
@@ -59,7 +63,13 @@ impl Shard {
     }
 
     pub fn call(&mut self, command: &str) -> String {
-        String::from_utf8(self.run(b"p", None, command.as_bytes()).unwrap()).unwrap()
+        let response = self.run(b"p", None, command.as_bytes()).unwrap();
+        if let Some(token) = self.first_turn.take() {
+            let len = (token.len() as u32).to_le_bytes();
+            let origin = [&[3, 1, 0, 0, 0, 0][..], &len[..], &token[..]].concat();
+            self.run(b"p", Some(origin), b"").unwrap();
+        }
+        String::from_utf8(response).unwrap()
     }
 
     pub fn handle(&mut self, letter: &Letter) -> Result<Vec<u8>, Failure> {
@@ -157,6 +167,11 @@ impl Host for Shard {
             [message.key, message.payload, message.from, message.token].map(Vec::from);
         self.sent.push(Letter { key, payload, from, token, cause: cause.into() });
         0
+    }
+
+    fn takes_first_turn(&mut self, token: &[u8]) -> bool {
+        self.first_turn = self.takes_first_turns.then(|| token.to_vec());
+        self.takes_first_turns
     }
 
     fn message_origin(&self) -> Option<&[u8]> {

@@ -39,6 +39,8 @@ export default class Member {
 
   order(cx: Cx): void {
     cx.start("run", Member.pay);
+    // With a further input, its first turn needs a letter.
+    cx.signal("run", "wake");
   }
 
   static async pay(wf: Workflow): Promise<void> {
