@@ -322,3 +322,26 @@ impl Resolve for SharedLookups {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use raft_kv_sdk::http::{Request, calls::Exchange};
+    use reqwest::Url;
+
+    #[test]
+    fn the_test_kits_encode_a_path_and_a_query_as_a_node_does() {
+        for letter in ('\0'..='\x7f').chain(['é']) {
+            let request = Request::new("GET", format!("/a{letter}b?c{letter}d"));
+            if request.check().is_err() {
+                continue;
+            }
+            let (path, query) = request.path.split_once('?').unwrap();
+            let mut url = Url::parse("http://api").unwrap();
+            url.set_path(path);
+            url.set_query(Some(query));
+            let in_kit = Exchange::new("api", (request, 0), false, |_| String::new());
+            let on_node = url.as_str().strip_prefix("http://api").unwrap();
+            assert_eq!(in_kit.request().path, on_node, "{letter:?}");
+        }
+    }
+}

@@ -109,6 +109,7 @@ fn numbers_and_texts_keep_every_digit_and_letter() {
         (int("uint128"), "340282366920938463463374607431768211455"),
         (list(of("number")), "[0.1,2,5e-324,1.7976931348623157e+308,0.30000000000000004]"),
         (list(of("string")), r#"["","\"[\u0000","😀"]"#),
+        (json!({ "type": "string", "format": "decimal" }), r#""-12345678901234567.890""#),
         (list(int("uint8")), "[0,255]"),
         (list(list(of("boolean"))), "[[],[false,true]]"),
         (list(json!({ "type": ["string", "null"] })), r#"[null,""]"#),
