@@ -81,7 +81,7 @@ pub fn expand(options: Tokens, item: &mut ItemImpl) -> syn::Result<Tokens> {
     let descriptions = descriptions.chain(workflows.iter().map(workflows::describe));
     if !workflows.is_empty() {
         races::check(item)?;
-        shields::add(item);
+        shields::add(item)?;
     }
     origins::mark(item);
     let (of, exports) = if is_added {

@@ -60,6 +60,40 @@ fn mistakes_in_a_method_are_named() {
 }
 
 #[test]
+fn a_step_that_may_be_a_fallback_or_clean_up_is_refused() {
+    let expand = |code: &str| {
+        let source = format!(
+            "impl Show {{
+                #[workflow] async fn f(wf: Workflow) {{ {code} }}
+                async fn pause(wf: Workflow) {{ wf.sleep(t).await; }}
+                async fn pay(wf: Workflow) {{ wf.http(a).post(p, b).await; }}
+            }}"
+        );
+        crate::methods::expand(quote!(), &mut syn::parse_str(&source).unwrap())
+    };
+    for code in [
+        "match a { Ok(paid) => paid, Err(_) => wf.http(b).post(p, b).await? }",
+        "match a { Err(Cancelled) => return Err(e), Err(_) => Self::pay(wf).await }",
+        "if a.is_err() { wf.shield(undo).await; wf.to::<A>(k).sleep().await; }",
+        "if a.is_ok() {} else if b { pay(wf).await; }",
+        "if let Err(e) = a { if pay(wf).await { return Ok(()); } return Err(e); }",
+        "let Ok(paid) = a else { return pay(wf).await };",
+        "pay(wf).or_else(|_| pay(wf)).await",
+    ] {
+        check(expand(code).unwrap_err(), code, "cannot tell whether to stop it");
+    }
+    for code in [
+        "if let Err(e) = a { undo.await?; if b { return Err(c); } Err(e)?; }",
+        "if let Err(e) = a { if undo.await.is_err() { undo.await; } return Err(e); }",
+        "if a.is_err() { wf.shield(async || Self::pay(wf).await).await; }",
+        "if a.is_err() { wf.ignore_cancel(); Self::pay(wf).await; }",
+        "if a.is_err() { Self::pause(wf).await; race(wf.sleep(t), wf.signal(s)).await; } b.await",
+    ] {
+        assert!(expand(code).is_ok(), "{code}");
+    }
+}
+
+#[test]
 fn mistakes_in_an_object_are_named() {
     for (options, item, expected) in [
         ("", "struct A(u8);", "need names"),

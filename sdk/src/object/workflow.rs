@@ -121,7 +121,7 @@ pub mod __private {
     pub use super::SourceHash;
     pub use super::branches::{Branch, Guard};
     pub use super::cancellation::{
-        Shield, cancel_step, catch_shield, ignore_cancel, lingers, restart, shield, shield_wait,
+        Shield, cancel_step, ignore_cancel, lingers, restart, shield, shield_wait,
     };
     pub use super::choice::{Listener, Settled, listen, next, release};
     pub use super::decision::End;

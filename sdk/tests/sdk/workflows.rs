@@ -89,7 +89,7 @@ impl Order {
         .await;
         for (item, reserved) in items.iter().zip(&reserved) {
             if shipped.is_err() && reserved.is_ok() {
-                wf.to::<Stock>(item).add(1).await?;
+                wf.shield(async || wf.to::<Stock>(item).add(1).await).await?;
             }
         }
         shipped

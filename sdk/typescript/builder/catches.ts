@@ -1,13 +1,25 @@
-/** Finds a `catch` that keeps a cancellation from ending its code, and clean-up that nothing waits for. */
+/**
+ * Finds a step in a `catch` that may be a fallback or clean-up, a `catch` that keeps a cancellation from ending its
+ * code, and clean-up that nothing waits for.
+ */
 
 import ts from "typescript";
 
+import { alwaysThrows, isRetry, rejectionCallback } from "./handlers.js";
 import { type Project, fault, reached, warn } from "./project.js";
-import { isAsync, isAwait, isPromise, jumpsWithin, runsItself, waits } from "./syntax.js";
+import { isAsync, isAwait, isPromise, jumpsWithin, memberOf, runsItself, waits } from "./syntax.js";
+
+const UNDECIDED =
+  "this step is in a `catch` that may end without `throw`, so a cancellation cannot tell whether to stop it: " +
+  "if it is clean-up, such as a refund, write `wf.shield(() => …)` around it, " +
+  "and if it is further work, such as a fallback, move it after the `catch`";
 
 const SWALLOWS =
   "this `catch` also takes a cancellation, and the code then goes on although its steps are rejected: " +
-  "begin it with `if (error instanceof Cancelled) throw error`";
+  "write `if (error instanceof Cancelled) throw error` in it, after any clean-up";
+
+/** These members of `Workflow` give a promise, and neither do nor undo anything. */
+const WITHOUT_EFFECT = ["sleep", "signal", "until", "restart"];
 
 const DETACHED =
   "a cancellation would reject this, since its block waits for nothing: if it is clean-up, write `await` or " +
@@ -23,16 +35,69 @@ export class Catches {
   check(node: ts.Node): void {
     for (const block of handlersOf(node)) if (!waits(block)) this.checkDetached(block);
     if (ts.isCatchClause(node)) {
+      this.checkSteps(node.block);
       if (runsItself(node.parent.tryBlock).some(isAwait)) this.checkHandler(node, node.block);
-    } else if (ts.isCallExpression(node) && ts.isPropertyAccessExpression(node.expression)) {
-      const { name, expression } = node.expression;
-      const callback = node.arguments[["catch", "then"].indexOf(name.text)];
-      if (!callback || !isPromise(this.project.checker.getTypeAtLocation(expression))) return;
-      const declaration = this.project.checker.getTypeAtLocation(callback).getCallSignatures()[0]?.declaration;
-      // The code of a parameter or of a package is unknown.
-      const { body } = (declaration ?? {}) as Partial<ts.FunctionLikeDeclaration>;
-      if (body) this.checkHandler(callback, body);
     }
+    const callback = rejectionCallback(node);
+    if (!callback) return;
+    const { checker } = this.project;
+    const { expression } = (node as ts.CallExpression).expression as ts.PropertyAccessExpression;
+    if (!isPromise(checker.getNonNullableType(checker.getTypeAtLocation(expression)))) return;
+    this.checkSteps(callback);
+    // The code of a parameter or of a package is unknown.
+    const body = bodyOf(checker.getTypeAtLocation(callback).getCallSignatures()[0]);
+    if (body) this.checkHandler(callback, body);
+  }
+
+  /** No test of the error can decide this: a refund and a fallback may both follow only a refusal. */
+  private checkSteps(handler: ts.Node): void {
+    const seen = new Set<ts.Node>();
+    const step = this.namesSteps(handler, seen) ? handler : this.firstStep(handler, seen);
+    if (step) fault(step, UNDECIDED);
+  }
+
+  /** The first place in some code that may begin a call, a request or a child, and that is no clean-up. */
+  private firstStep(code: ts.Node, seen: Set<ts.Node>): ts.Node | undefined {
+    const isStep = ts.isCallExpression(code) && this.beginsSteps(code, seen);
+    return isStep ? code : code.forEachChild((part) => this.firstStep(part, seen));
+  }
+
+  private beginsSteps(call: ts.CallExpression, seen: Set<ts.Node>): boolean {
+    const { checker, program } = this.project;
+    const isAwaited = isAwait(call.parent) || ts.isReturnStatement(call.parent) || ts.isArrowFunction(call.parent);
+    if (!this.mayBePromise(checker.getTypeAtLocation(call), isAwaited)) return false;
+    if (isRetry(call) || this.isShielded(call) || WITHOUT_EFFECT.some((member) => this.calls(call, member))) return false;
+    const signature = checker.getResolvedSignature(call);
+    const file = signature?.declaration?.getSourceFile();
+    // The language's own functions, such as `map` and `then`, only run their arguments.
+    if (file && program.isSourceFileDefaultLibrary(file)) return call.arguments.some((one) => this.namesSteps(one, seen));
+    return this.hasSteps(signature, seen);
+  }
+
+  /** Whether an expression stands for a function elsewhere that may begin steps. */
+  private namesSteps(code: ts.Node, seen: Set<ts.Node>): boolean {
+    if (!ts.isExpression(code) || ts.isFunctionLike(code) || this.isShielded(code)) return false;
+    const { checker } = this.project;
+    const [signature] = checker.getNonNullableType(checker.getTypeAtLocation(code)).getCallSignatures();
+    return !!signature && this.mayBePromise(signature.getReturnType(), true) && this.hasSteps(signature, seen);
+  }
+
+  /** Unknown code may have any: a step itself, a parameter, or a function of a package. */
+  private hasSteps(signature: ts.Signature | undefined, seen: Set<ts.Node>): boolean {
+    const body = bodyOf(signature);
+    if (!body) return true;
+    return !seen.has(body) && this.firstStep(body, seen.add(body)) !== undefined;
+  }
+
+  /** Also a list of promises. A value of an unknown type counts if the code waits for it. */
+  private mayBePromise(type: ts.Type, isAwaited: boolean): boolean {
+    if (type.isUnion()) return type.types.some((one) => this.mayBePromise(one, isAwaited));
+    if (type.flags & (ts.TypeFlags.Any | ts.TypeFlags.Unknown | ts.TypeFlags.TypeParameter)) return isAwaited;
+    return (type.getNumberIndexType() ?? type).getProperty("then") !== undefined;
+  }
+
+  private calls(node: ts.Node, member: string): boolean {
+    return this.project.argumentsOf(node, "Workflow", member) !== undefined;
   }
 
   private checkDetached(block: ts.Node): void {
@@ -42,7 +107,7 @@ export class Catches {
       isPromise(project.checker.getTypeAtLocation(node)) &&
       !/^Promise\s*\./.test(node.expression.getText()) &&
       !/\.(then|catch|finally)$/.test(node.expression.getText()) &&
-      !["shield", "restart"].some((member) => project.argumentsOf(node, "Workflow", member));
+      !["shield", "restart"].some((member) => this.calls(node, member));
     const step = runsItself(block).find(isStep);
     if (step) fault(step, DETACHED);
   }
@@ -73,7 +138,7 @@ export class Catches {
     }
     if (ts.isExpressionStatement(node)) return this.ends(node.expression);
     if (ts.isReturnStatement(node)) {
-      if (runsItself(node).some((one) => this.project.argumentsOf(one, "Workflow", "restart"))) return false;
+      if (runsItself(node).some((one) => this.calls(one, "restart"))) return false;
       return this.workflows.includes(ts.findAncestor(node, ts.isFunctionLike) ?? node) || this.ends(node.expression);
     }
     if (!ts.isExpression(node)) return ts.isThrowStatement(node);
@@ -83,17 +148,26 @@ export class Catches {
 
   /** Whether code is part of a clean-up, or lies after a point of no return. */
   private isShielded(code: ts.Node): boolean {
-    const calls = (node: ts.Node, member: string): boolean =>
-      this.project.argumentsOf(node, "Workflow", member) !== undefined;
     const ignores = (node: ts.Node): boolean =>
-      ts.isExpressionStatement(node) && calls(node.expression, "ignoreCancel");
+      ts.isExpressionStatement(node) && this.calls(node.expression, "ignoreCancel");
     const shields = (node: ts.Node): boolean =>
-      ts.isCatchClause(node) ||
-      calls(node, "shield") ||
-      (ts.isBlock(node) && ts.isTryStatement(node.parent) && node.parent.finallyBlock === node) ||
+      this.calls(node, "shield") ||
+      (!ts.isSourceFile(node) && isCleanUp(node)) ||
       (ts.isBlock(node) && node.statements.some((one) => one.end <= code.pos && ignores(one)));
-    return ts.findAncestor(code.parent, shields) !== undefined;
+    return ts.findAncestor(code, shields) !== undefined;
   }
+}
+
+/** Whether a node is the block or the callback of a `finally`, or of a `catch` that throws on every path. */
+function isCleanUp(node: ts.Node): boolean {
+  const { parent } = node;
+  if (ts.isTryStatement(parent)) return parent.finallyBlock === node;
+  if (ts.isCallExpression(parent) && memberOf(parent) === "finally") return parent.arguments[0] === node;
+  return (ts.isCatchClause(parent) || rejectionCallback(parent) === node) && alwaysThrows(node);
+}
+
+function bodyOf(signature: ts.Signature | undefined): ts.Node | undefined {
+  return (signature?.declaration as Partial<ts.FunctionLikeDeclaration> | undefined)?.body;
 }
 
 /** The blocks of a `try` statement, or the body of a promise's callback, that run after an error. */

@@ -9,8 +9,9 @@ import type { SourceMapSegment } from "@jridgewell/sourcemap-codec";
 import ts from "typescript";
 
 import { announceBugs, isBugSite } from "./bugs.js";
+import { alwaysThrows, isRetry, rejectionCallback } from "./handlers.js";
 import { walk } from "./project.js";
-import { isAsync, isAwait, jumpsWithin, runsItself, waits } from "./syntax.js";
+import { isAsync, isAwait, memberOf, runsItself, waits } from "./syntax.js";
 
 export type Origin = "author" | "package" | "library";
 
@@ -43,7 +44,9 @@ export function withShields(code: string, mappings: SourceMapSegment[][], origin
     }
     const callback = rejectionCallback(node);
     if (!callback || originOf(node) === "library") return;
-    wrap(callback.getStart(), "__raftkv.catching(", callback.end, ")");
+    // The library's own `catch` does what `catching` does.
+    if (alwaysThrows(callback)) wrap(callback.getStart(), "__raftkv.undoing(", callback.end, ")");
+    else if (memberOf(node) === "then") wrap(callback.getStart(), "__raftkv.catching(", callback.end, ")");
   });
   insertions.push(...endings.reverse());
   insertions.sort((one, other) => one.position - other.position);
@@ -79,7 +82,7 @@ function keepFrame(node: ts.Node, isAuthors: boolean, wrap: Wrap): void {
     const isCatch = ts.isCatchClause(node.parent);
     inside(node, isCatch ? ` ${resume});` : ` __raftkv.at(${frame(depth)});`);
     if (!waits(node)) return;
-    const enter = isCatch && !alwaysThrows(node) ? `enterCatch(${String(node.pos)})` : "enter()";
+    const enter = isCatch && !alwaysThrows(node) ? "enterCatch()" : "enter()";
     const own = frame(depth + 1);
     inside(node, ` const ${own} = __raftkv.${enter}; try {`, `} finally { __raftkv.leave(${own}); } `);
   } else {
@@ -105,38 +108,10 @@ function depthOf(node: ts.Node): number {
   return depthOf(node.parent) + Number(isHandler(node) && waits(node));
 }
 
-/** Whether a `catch` can only be undoing something, and is no retry or fallback. */
-function alwaysThrows(block: ts.Block): boolean {
-  const leaves = (node: ts.Node): boolean =>
-    ts.isBreakOrContinueStatement(node) ? !jumpsWithin(node, block) : ts.isReturnStatement(node);
-  const last = block.statements.at(-1);
-  return last !== undefined && ts.isThrowStatement(last) && !runsItself(block).some(leaves);
-}
-
-/** A function's call of itself in its own `catch`, which is the same work again. */
-function isRetry(node: ts.Node): boolean {
-  if (!ts.isCallExpression(node) || ts.isOptionalChain(node)) return false;
-  const clause = ts.findAncestor(node, (one) => (ts.isFunctionLike(one) ? "quit" : ts.isCatchClause(one)));
-  const owner = clause && ts.findAncestor(clause, ts.isFunctionLike);
-  const name = owner && (owner.name ?? (ts.isVariableDeclaration(owner.parent) ? owner.parent.name : undefined));
-  if (!owner || !name) return false;
-  const receivers = ts.isClassLike(owner.parent) ? ["this.", `${owner.parent.name?.text ?? "this"}.`] : [""];
-  return receivers.some((receiver) => node.expression.getText() === receiver + name.getText());
-}
-
 /** A call that may be `wf.restart`, and whose arguments can be evaluated later. */
 function isRestart(node: ts.Node): node is ts.CallExpression {
   if (!ts.isCallExpression(node) || node.arguments.length === 0) return false;
   const pauses = (one: ts.Node): boolean => isAwait(one) || ts.isYieldExpression(one);
   if (!ts.isPropertyAccessExpression(node.expression) || node.expression.name.text !== "restart") return false;
   return /^(?!super\b)[\w$#.]+$/.test(node.expression.getText()) && !node.arguments.flatMap(runsItself).some(pauses);
-}
-
-/** The second argument of `then`, unless it is plainly no function. */
-function rejectionCallback(node: ts.Node): ts.Expression | undefined {
-  if (!ts.isCallExpression(node) || !ts.isPropertyAccessExpression(node.expression)) return undefined;
-  if (node.expression.name.text !== "then" || node.arguments.some(ts.isSpreadElement)) return undefined;
-  const [, callback] = node.arguments;
-  const isNone = !callback || ts.isVoidExpression(callback) || callback.kind === ts.SyntaxKind.NullKeyword;
-  return isNone ? undefined : callback;
 }

@@ -15,6 +15,11 @@ export function isPromise(type: ts.Type): boolean {
   return type.getSymbol()?.name === "Promise";
 }
 
+/** The name after the dot, if a node calls a method. */
+export function memberOf(node: ts.Node): string | undefined {
+  return ts.isCallExpression(node) && ts.isPropertyAccessExpression(node.expression) ? node.expression.name.text : undefined;
+}
+
 /** A node and all below it, without the functions that it declares. */
 export function runsItself(root: ts.Node): ts.Node[] {
   const nodes = [root];

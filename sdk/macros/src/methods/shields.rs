@@ -1,24 +1,41 @@
-//! Shields the blocks that handle an error and await, so that a cancellation cannot cut a compensation short. The
-//! `async` code around each becomes a branch, which keeps that shield from all other code.
+//! Shields the blocks that handle an error and pass one on, so that a cancellation cannot cut a compensation short.
+//! The `async` code around each becomes a branch, which keeps that shield from all other code. A block that may go on
+//! is refused if it awaits a step that could be a compensation as well as a fallback.
+
+use std::collections::BTreeMap;
 
 use proc_macro2::{TokenStream as Tokens, TokenTree};
 use quote::{ToTokens, quote};
 use syn::visit_mut::{self, VisitMut};
-use syn::{Arm, Block, Expr, ExprIf, ImplItem, ItemImpl, Local, ReturnType, Stmt, parse_quote};
+use syn::{
+    Arm, Block, Expr, ExprAwait, ExprIf, ExprMethodCall, ImplItem, ItemImpl, Local, ReturnType,
+    Stmt, parse_quote,
+};
 
-use crate::private;
+use crate::{private, refuse};
 
-pub(super) fn add(block: &mut ItemImpl) {
-    let mut shields = Shields::default();
-    for item in &mut block.items {
-        if let ImplItem::Fn(function) = item
-            && function.sig.asyncness.is_some()
-            && shields.adds_guards(|shields| shields.visit_block_mut(&mut function.block))
-        {
+/// These methods of `wf` have no effect, or say themselves that they are clean-up.
+const DECIDED: [&str; 7] =
+    ["sleep", "sleep_until", "signal", "signal_within", "question", "restart", "shield"];
+const UNDECIDED: &str = "this step is in code that handles an error and may go on, so a \
+    cancellation cannot tell whether to stop it: if it is clean-up, such as a refund, write \
+    `wf.shield(async || …).await` around it, and if it is further work, such as a fallback, move it \
+    after that code";
+
+pub(super) fn add(block: &mut ItemImpl) -> syn::Result<()> {
+    let functions = Vec::from_iter(block.items.iter_mut().filter_map(|item| match item {
+        ImplItem::Fn(function) if function.sig.asyncness.is_some() => Some(function),
+        _ => None,
+    }));
+    let helpers = functions.iter().map(|it| (it.sig.ident.to_string(), it.block.clone())).collect();
+    let mut shields = Shields { helpers, ..Shields::default() };
+    for function in functions {
+        if shields.adds_guards(|shields| shields.visit_block_mut(&mut function.block)) {
             let body = &function.block.stmts;
             function.block = branch(&quote!(move), &function.sig.output, &quote!(#(#body)*));
         }
     }
+    shields.undecided.map_or(Ok(()), |step| refuse(step, UNDECIDED))
 }
 
 fn mentions(code: &impl ToTokens, words: &[&str]) -> bool {
@@ -50,15 +67,36 @@ fn tests_for_error(condition: &Expr) -> Option<bool> {
 
 /// Whether a block ends with an error, and has no other way out.
 fn passes_error_on(block: &Block) -> bool {
-    let is_error = |last: &Expr| matches!(last, Expr::Call(call) if mentions(&call.func, &["Err"]));
-    let ends_so = match block.stmts.last() {
-        Some(Stmt::Expr(Expr::Return(last), _)) => last.expr.as_deref().is_some_and(is_error),
-        Some(Stmt::Expr(last, None)) => is_error(last),
-        Some(Stmt::Macro(last)) => mentions(&last.mac.path, &["bail"]),
+    matches!(block.stmts.last(), Some(Stmt::Expr(last, _)) if is_error(last))
+        && !may_leave(block.to_token_stream())
+}
+
+fn is_error(code: &Expr) -> bool {
+    match code {
+        Expr::Call(call) => mentions(&call.func, &["Err"]),
+        Expr::Return(exit) => exit.expr.as_deref().is_some_and(is_error),
+        Expr::Try(exit) => is_error(&exit.expr),
+        Expr::Block(inner) => passes_error_on(&inner.block),
+        Expr::Match(choice) => choice.arms.iter().all(|arm| is_error(&arm.body)),
+        Expr::If(choice) => {
+            passes_error_on(&choice.then_branch)
+                && choice.else_branch.as_ref().is_some_and(|(_, otherwise)| is_error(otherwise))
+        }
         _ => false,
-    };
-    let mut before = block.stmts.iter().rev().skip(1);
-    ends_so && !before.any(|it| mentions(it, &["break", "continue", "return"]))
+    }
+}
+
+/// Whether code has a jump other than `return Err`.
+fn may_leave(code: Tokens) -> bool {
+    let tokens = Vec::from_iter(code);
+    tokens.iter().enumerate().any(|(at, token)| match token {
+        TokenTree::Group(group) => may_leave(group.stream()),
+        TokenTree::Ident(word) if word == "return" => {
+            !matches!(tokens.get(at + 1), Some(TokenTree::Ident(next)) if next == "Err")
+        }
+        TokenTree::Ident(word) => word == "break" || word == "continue",
+        _ => false,
+    })
 }
 
 /// The body of an `async` function or closure, as a branch.
@@ -74,11 +112,25 @@ fn branch(capture: &Tokens, output: &ReturnType, body: &Tokens) -> Block {
     parse_quote!({ #private::workflow::Branch::new(async #capture { #typed #body }).await })
 }
 
+/// The kind of code that is being visited. Within another kind, the later one holds.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Place {
+    #[default]
+    Work,
+    /// It handles an error, and may go on.
+    Handler,
+    CleanUp,
+}
+
 #[derive(Default)]
 struct Shields {
-    sites: u32,
+    /// The bodies of the block's `async` functions.
+    helpers: BTreeMap<String, Block>,
+    place: Place,
     /// Whether the innermost `async` code has a guard, or calls `wf.shield`.
     has_guard: bool,
+    /// The first step that may be clean-up or a fallback.
+    undecided: Option<Tokens>,
 }
 
 impl Shields {
@@ -88,23 +140,66 @@ impl Shields {
         std::mem::replace(&mut self.has_guard, outer)
     }
 
-    fn guard(&mut self, block: &mut Block) {
-        if !mentions(block, &["await"]) {
-            return;
-        }
-        (self.sites, self.has_guard) = (self.sites + 1, true);
-        let (private, site) = (private(), self.sites);
-        let kind = if passes_error_on(block) { quote!(all()) } else { quote!(catching(#site)) };
-        block.stmts.insert(0, parse_quote!(let __shield = #private::workflow::Guard::#kind;));
+    fn within(&mut self, place: Place, visit: impl FnOnce(&mut Self)) {
+        let outer = self.place;
+        self.place = outer.max(place);
+        visit(self);
+        self.place = outer;
     }
 
+    /// Visits a block that handles an error.
+    fn guard(&mut self, block: &mut Block) {
+        let (place, kind) = match passes_error_on(block) {
+            true => (Place::CleanUp, quote!(all)),
+            false => (Place::Handler, quote!(catching)),
+        };
+        self.within(place, |shields| shields.visit_block_mut(block));
+        if mentions(block, &["await"]) {
+            self.has_guard = true;
+            let private = private();
+            block.stmts.insert(0, parse_quote!(let __shield = #private::workflow::Guard::#kind();));
+        }
+    }
+
+    /// The same for an expression.
     fn shield(&mut self, code: &mut Expr) {
         if !matches!(code, Expr::Block(_)) && mentions(code, &["await"]) {
             *code = parse_quote!({ #code });
         }
-        if let Expr::Block(block) = code {
-            self.guard(&mut block.block);
+        match code {
+            Expr::Block(block) => self.guard(&mut block.block),
+            other => self.visit_expr_mut(other),
         }
+    }
+
+    /// Whether a future surely begins no call, request or child outside a shield.
+    fn is_decided(&self, future: &Expr) -> bool {
+        match future {
+            // Its own `await`s are visited.
+            Expr::Async(_) => true,
+            Expr::MethodCall(call) => {
+                matches!(*call.receiver, Expr::Path(_) | Expr::Field(_))
+                    && DECIDED.iter().any(|name| call.method == name)
+            }
+            Expr::Call(call) => {
+                let Expr::Path(callee) = &*call.func else { return false };
+                let names = callee.path.segments.iter().map(|it| it.ident.to_string());
+                match &Vec::from_iter(names)[..] {
+                    [owner, name] if owner == "Self" => self.has_decided_body(name),
+                    [.., name] if name == "race" => call.args.iter().all(|it| self.is_decided(it)),
+                    _ => false,
+                }
+            }
+            _ => false,
+        }
+    }
+
+    fn has_decided_body(&self, helper: &str) -> bool {
+        let mut helpers = self.helpers.clone();
+        let Some(mut body) = helpers.remove(helper) else { return false };
+        let mut search = Self { helpers, place: Place::Handler, ..Self::default() };
+        search.visit_block_mut(&mut body);
+        search.undecided.is_none()
     }
 }
 
@@ -143,27 +238,69 @@ impl VisitMut for Shields {
         }
     }
 
+    fn visit_expr_await_mut(&mut self, wait: &mut ExprAwait) {
+        // The `or_else` of a future gets no guard.
+        let is_undecided = match (self.place, &*wait.base) {
+            (Place::CleanUp, _) => false,
+            (_, Expr::MethodCall(call)) if call.method == "or_else" => {
+                !mentions(&call.args, &["shield"])
+            }
+            (Place::Handler, future) => !self.is_decided(future),
+            (Place::Work, _) => false,
+        };
+        if is_undecided && self.undecided.is_none() {
+            self.undecided = Some(wait.to_token_stream());
+        }
+        visit_mut::visit_expr_await_mut(self, wait);
+    }
+
+    fn visit_expr_method_call_mut(&mut self, call: &mut ExprMethodCall) {
+        let place = if call.method == "shield" { Place::CleanUp } else { Place::Work };
+        self.within(place, |shields| visit_mut::visit_expr_method_call_mut(shields, call));
+    }
+
+    fn visit_block_mut(&mut self, block: &mut Block) {
+        let outer = self.place;
+        for statement in &mut block.stmts {
+            self.visit_stmt_mut(statement);
+            if let Stmt::Expr(Expr::MethodCall(call), _) = statement
+                && call.method == "ignore_cancel"
+            {
+                self.place = Place::CleanUp;
+            }
+        }
+        self.place = outer;
+    }
+
     fn visit_arm_mut(&mut self, arm: &mut Arm) {
-        visit_mut::visit_arm_mut(self, arm);
-        if mentions(&arm.pat, &["Err"]) {
-            self.shield(&mut arm.body);
+        self.visit_pat_mut(&mut arm.pat);
+        match mentions(&arm.pat, &["Err"]) {
+            true => self.shield(&mut arm.body),
+            false => self.visit_expr_mut(&mut arm.body),
         }
     }
 
     fn visit_expr_if_mut(&mut self, branches: &mut ExprIf) {
-        visit_mut::visit_expr_if_mut(self, branches);
-        match (tests_for_error(&branches.cond), &mut branches.else_branch) {
-            (Some(true), _) => self.guard(&mut branches.then_branch),
+        self.visit_expr_mut(&mut branches.cond);
+        let tested = tests_for_error(&branches.cond);
+        match tested {
+            Some(true) => self.guard(&mut branches.then_branch),
+            _ => self.visit_block_mut(&mut branches.then_branch),
+        }
+        match (tested, &mut branches.else_branch) {
             (Some(false), Some((_, otherwise))) => self.shield(otherwise),
-            _ => {}
+            (_, Some((_, otherwise))) => self.visit_expr_mut(otherwise),
+            (_, None) => {}
         }
     }
 
     fn visit_local_mut(&mut self, local: &mut Local) {
-        visit_mut::visit_local_mut(self, local);
-        let otherwise = local.init.as_mut().and_then(|init| init.diverge.as_mut());
-        if let Some((_, otherwise)) = otherwise.filter(|_| mentions(&local.pat, &["Ok"])) {
-            self.shield(otherwise);
+        let Some(init) = &mut local.init else { return };
+        self.visit_expr_mut(&mut init.expr);
+        let Some((_, otherwise)) = &mut init.diverge else { return };
+        match mentions(&local.pat, &["Ok"]) {
+            true => self.shield(otherwise),
+            false => self.visit_expr_mut(otherwise),
         }
     }
 }

@@ -20,8 +20,6 @@ struct State {
     guards: u32,
     /// Whether code with clean-up was suspended within it at its last poll.
     has_clean_up: bool,
-    /// The blocks that it has entered since it saw a cancellation.
-    sites: Vec<u32>,
 }
 
 /// The shield of the code that is running.
@@ -110,17 +108,9 @@ impl Guard {
         Self::new(Shield::All)
     }
 
-    /// For a block that handles an error and may go on. If its branch comes back to this site, it is a loop that
-    /// ignores the cancellation, and its waits are rejected.
-    pub fn catching(site: u32) -> Self {
-        let shield = cancellation::catch_shield();
-        let is_repeated = shield == Shield::All
-            && CURRENT.with_borrow_mut(|state| {
-                let is_known = state.sites.contains(&site);
-                state.sites.extend((!is_known).then_some(site));
-                is_known
-            });
-        Self::new(if is_repeated { Shield::Calls } else { shield })
+    /// For a block that handles an error and may go on.
+    pub fn catching() -> Self {
+        Self::new(Shield::Noted)
     }
 
     fn new(shield: Shield) -> Self {

@@ -10,19 +10,20 @@ use super::entry::Ending;
 use super::journal::{self, CANCELLED, INTERRUPTED, Problem, Resend};
 use super::replay::{Replay, try_with, with};
 
-/// In a *round*, the function sees a step rejected that it began after the round before. After this many, a `catch`
-/// that goes on is no longer clean-up, so its loop ends. After the second number the run ends without its code.
-const MAX_ROUNDS: (usize, usize) = (1_000, 10_000);
+/// In a *round*, the function sees a step rejected that it began after the round before. After this many, the run
+/// ends without its code.
+const MAX_ROUNDS: usize = 10_000;
 
-/// The steps of a branch that a cancellation leaves alone.
+/// How a cancellation treats the steps of a branch.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Shield {
-    /// None: it is the run's ordinary work.
+    /// It rejects them: they are the run's ordinary work.
     #[default]
     None,
-    /// Calls, requests and children.
-    Calls,
-    /// Also sleeps and signals.
+    /// It rejects them, and the run's error says so: their block handles an error and may go on, so they may be a
+    /// fallback or clean-up.
+    Noted,
+    /// It leaves them alone: they are clean-up.
     All,
 }
 
@@ -61,7 +62,7 @@ impl Replay {
     }
 
     pub(super) fn is_overrun(&self) -> bool {
-        self.is_cancelled() && self.rounds() > MAX_ROUNDS.1
+        self.is_cancelled() && self.rounds() > MAX_ROUNDS
     }
 
     /// Whether a cancelled run has gone from one restart to the next with only shielded steps, and so would never end.
@@ -83,7 +84,7 @@ impl Replay {
 
     fn must_stop(&self, call: usize) -> bool {
         self.cancellation.withdrawn.contains(&call)
-            || (self.is_cancelled() && self.shield_of(call) == Shield::None)
+            || (self.is_cancelled() && self.shield_of(call) < Shield::All)
     }
 
     /// The next sleep or signal to reject.
@@ -116,8 +117,8 @@ impl Replay {
         if shield.is_some() {
             let step = step + 1;
             let how = format!(
-                "step {step}, a wait in a block that handles an error, was rejected: put it into \
-                 `wf.shield` if the rest of that block must run"
+                "step {step}, in a block that handles an error, was rejected: put it into \
+                 `wf.shield` if it is clean-up"
             );
             state.interruption.get_or_insert(how);
         }
@@ -174,9 +175,8 @@ impl Replay {
         };
         let overrun = self.is_overrun().then(|| {
             format!(
-                "its code went on after {} rejections, and was ended there: let the cancellation \
-                 leave the loop that ignores it",
-                MAX_ROUNDS.1
+                "its code went on after {MAX_ROUNDS} rejections, and was ended there: let the \
+                 cancellation leave the loop that ignores it"
             )
         });
         let (name, message) = match overrun.or_else(|| state.interruption.clone()) {
@@ -206,17 +206,6 @@ pub fn shield_wait(step: usize) {
     if with(|replay| replay.waits.has(step)) {
         shield(step, Shield::All);
     }
-}
-
-/// That of a block which handles an error, and may then go on. Before a cancellation it may be a retry or a
-/// fallback, whose waits must not delay one.
-pub fn catch_shield() -> Shield {
-    let shield = try_with(|replay| match replay.has_seen_cancel() {
-        false => Shield::Calls,
-        true if replay.rounds() > MAX_ROUNDS.0 => Shield::None,
-        true => Shield::All,
-    });
-    shield.unwrap_or_default()
 }
 
 /// Stops one step, unless it has ended. One that has had an effect keeps its outcome.

@@ -39,7 +39,7 @@ impl Replay {
         let most = self.turn().most.0;
         let calls = self.calls.iter();
         let due =
-            calls.filter(|(step, call)| call.can_stop() && self.shield_of(**step) == Shield::None);
+            calls.filter(|(step, call)| call.can_stop() && self.shield_of(**step) < Shield::All);
         let due = Vec::from_iter(due.map(|(step, _)| *step).take(most + 1));
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         for step in due.iter().take(most) {

@@ -58,6 +58,13 @@ impl Crew {
                     return Err(error.into());
                 }
             }
+            "fallback" => {
+                let first = post(wf, "busy").await;
+                if first.is_err() {
+                    // The build does not look into a macro.
+                    assert!(post(wf, "work").await.is_err());
+                }
+            }
             "retrying" => {
                 while post(wf, "refused").await.is_err() {
                     if post(wf, "refused").await.is_err() {
@@ -99,10 +106,12 @@ impl Crew {
 
     /// Its clean-up takes this many hours.
     async fn worker(wf: Workflow, time: u64) -> Result {
-        if let Err(error) = wf.sleep(days(1)).await {
-            wf.sleep(hours(time)).await?;
-            post(wf, "release").await?;
-            _ = error;
+        if wf.sleep(days(1)).await.is_err() {
+            wf.shield(async || {
+                wf.sleep(hours(time)).await?;
+                post(wf, "release").await
+            })
+            .await?;
         }
         post(wf, "work").await?;
         Ok(())
@@ -148,6 +157,7 @@ fn only_clean_up_goes_on_after_two_cancellations() -> Result {
         ("ignoring", json!(["done", null, "finished", "/undo/report"])),
         ("race", json!(["cancelled", "cancelled", "finished", "/release"])),
         ("undoing", json!(["failed", "http_error", null, "/refused/undo"])),
+        ("fallback", json!(["cancelled", "cleanup_interrupted", "finished", ""])),
         ("retrying", json!(["cancelled", "cleanup_interrupted", null, "/refused/refused"])),
         ("restart", json!(["cancelled", "cancelled", null, "/release/release"])),
     ] {

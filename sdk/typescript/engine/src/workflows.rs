@@ -118,10 +118,9 @@ pub fn functions(ctx: Ctx<'_>) -> Result<Object<'_>> {
             workflow::listen(step as usize, [Listener::Absent, Listener::Awaiting, Listener::Handler][who]);
         },
         "shield" => |step: i32, shield: usize| {
-            workflow::shield(step as usize, [Shield::None, Shield::Calls, Shield::All][shield]);
+            workflow::shield(step as usize, [Shield::None, Shield::Noted, Shield::All][shield]);
         },
         "shieldWait" => |step: i32| workflow::shield_wait(step as usize),
-        "catchShield" => || workflow::catch_shield() as u8,
         "cancelStep" => |step: i32| workflow::cancel_step(step as usize),
         "lingers" => workflow::lingers,
         "restart" => workflow::restart,

@@ -13,7 +13,7 @@ export type Answered = [json: string, failure: Failure];
 /** Who waits for a sleep or a signal: nobody, code that awaits it, or a handler, which takes no cancellation. */
 export type Listener = 0 | 1 | 2;
 
-/** The steps that a cancellation leaves alone: none, calls, or also sleeps and signals. */
+/** Whether a cancellation rejects a step, rejects it and says so in the run's error, or leaves it alone. */
 export type Shield = 0 | 1 | 2;
 
 interface Runs {
@@ -39,11 +39,10 @@ interface Runs {
   /** Gives that answer, in the form of a run's end. */
   answer(step: number, end: string[]): void;
   patched(name: string): boolean;
-  /** These seven are in the SDK's `cancellation.rs`. */
+  /** These six are in the SDK's `cancellation.rs`. */
   ignoreCancel(): boolean;
   shield(step: number, shield: Shield): void;
   shieldWait(step: number): void;
-  catchShield(): Shield;
   cancelStep(step: number): void;
   lingers(): boolean;
   restart(): boolean;

@@ -19,18 +19,18 @@ export interface Frame {
   /** The shield that it does not have from its caller. */
   own: Shield;
   caller: Frame | undefined;
-  /** The `catch` blocks that it has entered since it saw a cancellation. */
-  sites: number[] | undefined;
 }
 
 type Callback = (...values: unknown[]) => unknown;
 
+/** That of a `catch` that may go on. It is no clean-up. */
+const NOTED = 1;
 export const ALL = 2;
 
 // eslint-disable-next-line @typescript-eslint/unbound-method -- it is called with `call`
 const { then } = Promise.prototype;
 
-const OUTSIDE: Frame = { shield: 0, isKept: false, own: 0, caller: undefined, sites: undefined };
+const OUTSIDE: Frame = { shield: 0, isKept: false, own: 0, caller: undefined };
 
 export const branches = {
   current: OUTSIDE,
@@ -39,20 +39,20 @@ export const branches = {
   isRestarting: false,
 };
 
-/** What the running callback of `catch` or `finally` has begun. */
-let begun: { frames: Frame[]; steps: [step: number, frame: Frame][] } | undefined;
+/** What the running callback of `catch` or `finally` has begun. `isOver`: it is a `catch` that a restart has ended. */
+let begun: { frames: Frame[]; steps: [step: number, frame: Frame][]; isOver: boolean } | undefined;
 
 /** A copy of the current frame. */
 export function branch(): Frame {
   const caller = branches.current;
-  const frame: Frame = { shield: caller.shield, isKept: caller.isKept, own: 0, caller, sites: undefined };
+  const frame: Frame = { shield: caller.shield, isKept: caller.isKept, own: 0, caller };
   begun?.frames.push(frame);
   return frame;
 }
 
 /** Makes the frame of a workflow's function, or of a handler, the current one. */
 export function beginAlone(shield: Shield, isKept: boolean): void {
-  branches.current = { shield, isKept, own: 0, caller: undefined, sites: undefined };
+  branches.current = { shield, isKept, own: 0, caller: undefined };
 }
 
 /** Tells the SDK of a new step's shield. False if it is stopped, since the run is restarting. */
@@ -77,26 +77,22 @@ function inherit(frame: Frame): Frame {
   return frame;
 }
 
-export function enter(own: Shield): Frame {
+function enter(own: Shield): Frame {
   const frame = branch();
   frame.own = own;
   if (own === ALL) branches.cleaning++;
   return (branches.current = inherit(frame));
 }
 
+/** For `wf.shield`. A restart is no failure, so it begins no compensation. */
+export function enterShield(): Frame {
+  if (begun?.isOver) throw new Restart();
+  return enter(ALL);
+}
+
 export function leave({ own, caller = OUTSIDE }: Frame): void {
   if (own === ALL) branches.cleaning--;
   branches.current = caller;
-}
-
-/** For a block that may go on. A function that comes back to it ignores the cancellation, and must not sleep there. */
-function enterCatch(site: number): Frame {
-  const shield = runs.catchShield();
-  if (shield !== ALL) return enter(shield);
-  const sites = (branches.current.sites ??= []);
-  if (sites.includes(site)) return enter(1);
-  sites.push(site);
-  return enter(ALL);
 }
 
 /** Before an `await`, which may return to the caller of the function with this frame. */
@@ -120,12 +116,13 @@ function on(frame: Frame, value?: unknown): unknown {
 }
 
 /** The same callback, shielded until its promise has settled. One that gives no promise is no clean-up. */
-function shielded(callback: unknown, isFinally = false): unknown {
+function shielded(callback: unknown, shield: Shield, isFinally = false): unknown {
   if (!running.isWorkflow || typeof callback !== "function") return callback;
   return (...values: unknown[]) => {
     const outer = begun;
-    const { frames, steps }: NonNullable<typeof begun> = (begun = { frames: [], steps: [] });
-    const frame = enter(isFinally ? ALL : runs.catchShield());
+    const isOver = !isFinally && branches.isRestarting && !branches.current.isKept;
+    const { frames, steps }: NonNullable<typeof begun> = (begun = { frames: [], steps: [], isOver });
+    const frame = enter(isOver ? NOTED : shield);
     let result: unknown;
     try {
       return (result = (callback as Callback)(...values));
@@ -138,7 +135,7 @@ function shielded(callback: unknown, isFinally = false): unknown {
         end();
         frame.own = 0;
         frames.forEach(inherit);
-        for (const [step, { shield }] of steps) runs.shield(step, shield);
+        for (const [step, owner] of steps) runs.shield(step, owner.shield);
       }
     }
   };
@@ -163,12 +160,13 @@ export class Later {
 const value = {
   begin: () => (branches.current = branch()),
   enter: () => enter(ALL),
-  enterCatch,
+  enterCatch: () => enter(NOTED),
   leave,
   away,
   at,
   on,
-  catching: (callback: unknown) => shielded(callback),
+  catching: (callback: unknown) => shielded(callback, NOTED),
+  undoing: (callback: unknown) => shielded(callback, ALL),
   later: (receiver: unknown, values: () => unknown[]) => (receiver === Later.receiver ? [new Later(values)] : values()),
 };
 Object.defineProperty(globalThis, "__raftkv", { value });
@@ -182,7 +180,7 @@ Reflect.set(Promise.prototype, "then", function (this: Promise<unknown>, onValue
 for (const name of ["catch", "finally"]) {
   const original = Reflect.get(Promise.prototype, name) as (this: unknown, callback: unknown) => unknown;
   Reflect.set(Promise.prototype, name, function (this: unknown, callback: unknown) {
-    return original.call(this, shielded(callback, name === "finally"));
+    return original.call(this, name === "finally" ? shielded(callback, ALL, true) : shielded(callback, NOTED));
   });
 }
 

@@ -11,7 +11,7 @@ import type { HttpOptions } from "../messages/types.js";
 import { keepShapes } from "../warm.js";
 import { runs } from "./natives.js";
 import type { Definition, Reading, Replay } from "./replay.js";
-import { ALL, Later, away, changeCallers, enter, leave } from "./shields.js";
+import { ALL, Later, away, changeCallers, enterShield, leave } from "./shields.js";
 
 /** The end of the year 9999. */
 const LAST_TIME_MS = 253_402_300_799_999;
@@ -85,7 +85,7 @@ export class WorkflowContext {
   }
 
   async shield(work: () => unknown): Promise<unknown> {
-    const frame = enter(ALL);
+    const frame = enterShield();
     try {
       return await away(frame, work());
     } finally {

@@ -106,6 +106,23 @@ const MISTAKES: &[(&str, &str)] = &[
     ("static async w(wf: Workflow) { await wf.sleep(1).then(() => 1, () => 2); }", SWALLOWS),
 ];
 
+const UNDECIDED: &str = "error: this step is in a `catch` that may end without `throw`";
+/// Each could be a fallback as well as a compensation.
+const CATCHES: &[&str] = &[
+    "try { await pay(); } catch { await wf.http('b').post('/'); }",
+    "try { await pay(); } catch (e) { if (e instanceof Cancelled) throw e; await pay(); }",
+    "try { await pay(); } catch (e) { if (wf.key) return await pay(); throw e; }",
+    "try { await pay(); } catch (e) { try { return await pay(); } catch { throw e; } }",
+    "try { await pay(); } catch { await wf.shield(pay); await wf.child('c', Cart.c0); }",
+    "try { await pay(); } catch { await wrap(pay()); wf.ignoreCancel(); }",
+    "try { await pay(); } catch { await Promise.all([1, 2].map(pay)); }",
+    "try { await pay(); } catch { for (const undo of [pay]) await undo(); }",
+    "const run = async (undo: () => unknown) => { try { await pay(); } catch { await undo(); } };",
+    "wf.onSignal('go', async () => { try { await pay(); } catch { await pay(); } });",
+    "await pay().catch(pay);",
+    "await pay().then(undefined, () => wf.sleep(1).then(pay));",
+];
+
 /// The errors and warnings of a build, and whether it has passed.
 fn build(project: &Project) -> (Vec<String>, bool) {
     let output = project.tool("build").output().unwrap();
@@ -146,6 +163,13 @@ fn the_build_names_code_that_would_lose_a_signal_or_a_cancellation() {
     let project = Project::new("shop");
     project.assert_mistakes(HEAD, RACES);
     project.assert_mistakes(HEAD, &[&RACES[..1], MISTAKES].concat());
+
+    let workflows = Vec::from_iter(CATCHES.iter().enumerate().map(|(number, code)| {
+        let pay = "const pay = async () => { await wf.http('a').post('/'); };";
+        format!("static async c{number}(wf: Workflow) {{ {pay} {code} }}")
+    }));
+    let cases = Vec::from_iter(workflows.iter().map(|source| (source.as_str(), UNDECIDED)));
+    project.assert_mistakes(HEAD, &cases);
 }
 
 #[test]
@@ -157,11 +181,13 @@ fn sound_workflows_build_without_remarks_and_their_clean_up_runs() {
     fs::create_dir(project.folder.join("node_modules/using")).unwrap();
     write(
         "node_modules/using/index.js",
-        "export async function using(work, release) { try { await work(); } finally { await release(); } }",
+        "export async function using(work, release) { try { await work(); } finally { await release(); } }
+         export async function orElse(work, other) { try { await work(); } catch { await other(); } }",
     );
     write(
         "node_modules/using/index.d.ts",
-        "export function using(work: () => Promise<unknown>, release: () => Promise<unknown>): Promise<void>;",
+        "export function using(work: () => Promise<unknown>, release: () => Promise<unknown>): Promise<void>;
+         export const orElse: typeof using;",
     );
     project.write(include_str!("workflow_build/jobs.ts"));
     assert_eq!(build(&project), (vec![], true));

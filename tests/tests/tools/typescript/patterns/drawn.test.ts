@@ -7,7 +7,8 @@ import type { default as Drawn, Operation } from "./drawn.js";
 
 const VERSIONS = ["tests/drawn.ts", "tests/redrawn.ts"] as const;
 const LEAVES = ["work", "work", "sleep", "race"];
-const KINDS = [...LEAVES, "each", "all", "all", "settled", "limit", "catch", "undo", "finally", "finally", "child", "detached"];
+const HANDLERS = ["catch", "undo", "fallback", "finally", "finally"];
+const KINDS = [...LEAVES, ...HANDLERS, "each", "all", "all", "settled", "limit", "child", "detached"];
 
 function generator(seed: number): (below: number) => number {
   let state = seed + 1;
@@ -17,14 +18,15 @@ function generator(seed: number): (below: number) => number {
   };
 }
 
-/** A restart is never beside another branch, whose work it would leave half done. */
+/** A restart is never beside another branch, whose work it would leave half done. It would also skip a refund. */
 function draw(random: (below: number) => number): Operation[] {
   let count = 0;
   const operation = (depth: number, isAlone: boolean): Operation => {
-    const kinds = [...(depth === 0 ? LEAVES : KINDS), ...(isAlone ? ["restart"] : [])];
+    const alone = depth === 0 ? ["restart"] : ["restart", "refund", "refund"];
+    const kinds = [...(depth === 0 ? LEAVES : KINDS), ...(isAlone ? alone : [])];
     const [kind = "", id] = [kinds[random(kinds.length)], ++count];
     const length = LEAVES.includes(kind) || kind === "restart" ? 0 : 1 + random(3);
-    const staysAlone = isAlone && !["all", "settled", "limit"].includes(kind);
+    const staysAlone = isAlone && !["all", "settled", "limit", "refund"].includes(kind);
     return { kind, id, parts: Array.from({ length }, () => operation(depth - 1, staysAlone)) };
   };
   return [1, 2, 3].map(() => operation(3, true));

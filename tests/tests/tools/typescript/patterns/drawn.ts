@@ -13,12 +13,18 @@ export interface Operation {
   parts: Operation[];
 }
 
+function swallow(error: unknown): undefined {
+  if (!(error instanceof StepRefused || error instanceof Cancelled)) throw error;
+  return undefined;
+}
+
 async function perform(wf: Workflow, { kind, id, parts }: Operation, rest: () => Promise<never>): Promise<unknown> {
   const post = (what: string) => wf.http("api").post(`/${wf.name}/${what}/${id}`, IS_NEXT);
   const inner = (part: Operation) => perform(wf, part, rest);
   const inTurn = async () => {
     for (const part of parts) await inner(part);
   };
+  const fail = () => inTurn().then(() => post("refused"));
   const cleanUp = async () => {
     await post("enter");
     await wf.sleep(minutes(1));
@@ -50,13 +56,31 @@ async function perform(wf: Workflow, { kind, id, parts }: Operation, rest: () =>
       try {
         return await inTurn();
       } catch (error) {
-        if (!(error instanceof StepRefused || error instanceof Cancelled)) throw error;
-        return undefined;
+        return swallow(error);
       }
     case "undo":
-      return inTurn()
-        .then(() => post("refused"))
-        .catch((error: unknown) => (error instanceof Cancelled ? cleanUp() : undefined));
+      return fail().catch((error: unknown) => (error instanceof Cancelled ? wf.shield(cleanUp) : undefined));
+    case "fallback":
+      await fail().catch(swallow);
+      return post("work");
+    case "refund": {
+      const work = () => post("acquire").then(fail);
+      // A run under way goes on when its `catch` gets a shield.
+      const undone = async () => {
+        try {
+          await work();
+        } catch (error) {
+          await cleanUp();
+          throw error;
+        }
+      };
+      try {
+        return await (IS_NEXT ? work() : undone());
+      } catch (error) {
+        if (IS_NEXT) await wf.shield(cleanUp);
+        return swallow(error);
+      }
+    }
     case "finally":
       try {
         await post("acquire");

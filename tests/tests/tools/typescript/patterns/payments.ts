@@ -170,7 +170,7 @@ export class Booking {
       return "paid";
     } catch (error) {
       if (!(error instanceof StepRefused)) throw error;
-      await wf.http("api").delete("/seat");
+      await wf.shield(() => wf.http("api").delete("/seat"));
       return "gave up";
     }
   }

@@ -25,6 +25,9 @@ for (const [shape, sent, end] of [
   ["backOff", "hold", "cleanup_interrupted"],
   ["undoing", "refused hold release", "http_error"],
   ["handled", "hold release", "cancelled"],
+  ["undoingCallback", "refused hold release", "http_error"],
+  ["refund", "refused hold release", "cancelled"],
+  ["fallback", "hold", "cleanup_interrupted"],
   ["earlier", "hold release", "cancelled"],
 ] as const) {
   test(`only clean-up goes on after two cancellations: ${shape}`, async () => {

@@ -106,9 +106,35 @@ const SHAPES = {
       await item(wf, 1);
     } catch (error) {
       if (!(error instanceof Cancelled)) throw error;
-      await acknowledged;
-      return release(wf);
+      return wf.shield(async () => {
+        await acknowledged;
+        await release(wf);
+      });
     }
+  },
+  async undoingCallback(wf: Workflow) {
+    await post(wf, "refused").catch(async (error: unknown) => {
+      await item(wf, 0);
+      await release(wf);
+      throw error;
+    });
+  },
+  async refund(wf: Workflow) {
+    try {
+      await post(wf, "refused");
+    } catch (error) {
+      if (!(error instanceof StepRefused)) throw error;
+      await wf.shield(() => item(wf, 0).then(() => release(wf)));
+    }
+    await post(wf, "send");
+  },
+  async fallback(wf: Workflow) {
+    try {
+      return await item(wf, 0).then(() => post(wf, "send"));
+    } catch (error) {
+      if (!(error instanceof StepRefused)) await wf.signal("approved");
+    }
+    await post(wf, "send");
   },
   async leaf(wf: Workflow) {
     await wf.sleep(days(1)).finally(() => release(wf));
@@ -148,7 +174,7 @@ export default class Shape {
     try {
       for (let month = from; month < 4; month++) {
         await post(wf, `charge${month}`);
-        await Promise.allSettled([mayRestart(month)]);
+        await Promise.allSettled([mayRestart(month).catch(() => wf.shield(() => post(wf, "refund")))]);
       }
     } catch (error) {
       await post(wf, "refund");

@@ -99,7 +99,7 @@ class Interpreter {
       } catch (error) {
         const name = error instanceof StepRefused ? error.code : (error as Error).name;
         trace.push(`caught ${name}`);
-        await this.shielded(() => inTurn(parts[1], line, inner));
+        await wf.shield(() => this.shielded(() => inTurn(parts[1], line, inner)));
       }
     } else {
       trace.push(`entered ${id}`);

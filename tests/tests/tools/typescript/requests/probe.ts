@@ -47,7 +47,7 @@ export default class Probe {
     } catch (error) {
       if (!(error instanceof StepRefused || error instanceof StepUnknown)) throw error;
       const kind = error instanceof StepRefused ? "refused" : "unknown";
-      await wf.to(Probe, wf.key).note(`${kind} ${String(error.response?.text())}`);
+      await wf.shield(() => wf.to(Probe, wf.key).note(`${kind} ${String(error.response?.text())}`));
     }
   }
   note(cx: Cx, text: string): void {

@@ -27,6 +27,13 @@ for (const how of ["package", "finally", "catch", "then"]) {
   });
 }
 
+test("a package's fallback is not sent after a cancellation, and the run's error says so", async () => {
+  const { jobs, job } = await begin("package's fallback");
+  await jobs.cancel("a", "run");
+  const { status, error } = await jobs.finish("a", "run");
+  assert.deepEqual([status, error?.name, await job.noted()], ["cancelled", "cleanup_interrupted", []]);
+});
+
 for (const how of ["bug before catch", "bug before finally", "bug in a line"]) {
   test(`a run is held at its line, and undoes nothing: ${how}`, async () => {
     const { jobs, job } = await begin(how);

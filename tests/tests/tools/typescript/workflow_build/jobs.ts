@@ -1,5 +1,5 @@
 import { Cancelled, type Cx, Invalid, StepRefused, type Workflow } from "raftkv-plugin";
-import { using } from "using";
+import { orElse, using } from "using";
 
 const missing = undefined as unknown as { name: string };
 
@@ -79,6 +79,8 @@ export default class Job {
     switch (how) {
       case "package":
         return using(() => note("work"), () => note("undo"));
+      case "package's fallback":
+        return orElse(() => wf.sleep(1), () => note("other"));
       case "finally":
         try {
           return await note("work");
@@ -95,7 +97,7 @@ export default class Job {
       case "then":
         return note("work")
           .then(() => Promise.reject(new Invalid("late")))
-          .then(undefined, (error: unknown) => note("undo").then(() => rethrow(error)));
+          .then(undefined, (error: unknown) => note("undo").then(() => Promise.reject(error)));
       case "bug before catch":
         try {
           return await note("work").then(() => missing.name);
@@ -127,7 +129,7 @@ export default class Job {
           }
         } catch (error) {
           if (error instanceof TypeError) return "handled";
-          await note("other");
+          await wf.shield(() => note("other"));
           throw error;
         }
       case "asked":
@@ -160,21 +162,21 @@ export default class Job {
         return await work();
       } catch (error) {
         if (!(error instanceof SyntaxError)) throw error;
-        return undo();
+        return wf.shield(undo);
       }
     }
     if (shape === "close") {
       try {
         return SLIPS[slip]?.();
       } catch {
-        return undo();
+        return wf.shield(undo);
       }
     }
     try {
       return await work();
     } catch (error) {
-      if (shape === "swallow") return undo();
-      await undo();
+      if (shape === "swallow") return wf.shield(undo);
+      await wf.shield(undo);
       throw error;
     }
   }
@@ -237,8 +239,27 @@ export default class Job {
       await api.post("/");
     } catch (error) {
       for (const path of ["/a", "/b"]) if (await api.delete(path).catch(() => undefined)) break;
-      if (paid) return "failed";
+      if (paid) throw new Invalid("failed");
       else throw error;
+    }
+    const pause = (round: number): Promise<void> => wf.sleep(2 ** round);
+    const undo = (): Promise<unknown> => wf.shield(() => api.delete("/"));
+    for (let round = 0; round < 3; round++) {
+      try {
+        await api.post("/");
+        break;
+      } catch (error) {
+        if (!(error instanceof StepRefused)) throw error;
+        await undo();
+        await Promise.race([pause(round), wf.signal("leave")]);
+      }
+    }
+    try {
+      await api.post("/");
+    } catch {
+      wf.ignoreCancel();
+      await api.delete("/");
+      return "failed";
     }
     wf.ignoreCancel();
     return api.get("/").catch(() => undefined).then(() => "done");
