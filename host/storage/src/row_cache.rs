@@ -1,4 +1,4 @@
-//! The latest values of small rows that queries read. A hit spares the search of the memtables, whose skip
+//! The latest values of small rows that queries and commands read. A hit spares the search of the memtables, whose skip
 //! lists cost a cache miss at nearly every step.
 //!
 //! A hit is exactly what the write buffer or the database would have returned:

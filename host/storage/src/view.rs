@@ -287,6 +287,18 @@ impl ReadView {
         read: impl FnOnce(Option<&[u8]>) -> R,
     ) -> Result<R, StorageError> {
         match self {
+            ReadView::Latest(storage) if keys::is_data(key) => {
+                let now = storage.rows.now();
+                if let Some(row) = storage.rows.get(key, now) {
+                    return Ok(read(row.exists.then_some(&*row)));
+                }
+                let found = storage.find(key)?;
+                // A buffered row is cheap to read, and likely to change again.
+                if !matches!(found, Some(Found::Buffered(_))) {
+                    storage.rows.offer(key, found.as_deref(), now);
+                }
+                Ok(read(found.as_deref()))
+            }
             ReadView::Latest(storage) => storage.get(key, read),
             ReadView::Snapshot(snapshot) | ReadView::Hasty(snapshot) => {
                 Ok(read(snapshot.find(key)?.as_deref()))

@@ -101,6 +101,17 @@ fn a_key_is_cached_as_absent_until_it_is_written() {
 }
 
 #[test]
+fn a_command_caches_an_absent_key_and_sees_its_next_write() {
+    let folder = tempfile::tempdir().unwrap();
+    let storage = open(folder.path());
+    let view = ReadView::Latest(Arc::clone(&storage));
+    assert_eq!([get(&view, 0), get(&view, 0)], [None; 2]);
+    assert!(is_cached(&storage.rows, 0));
+    put(&storage, 0, 1);
+    assert_eq!(get(&view, 0), Some(1));
+}
+
+#[test]
 fn an_old_snapshot_neither_sees_a_newer_row_nor_leaves_its_own() {
     let folder = tempfile::tempdir().unwrap();
     let storage = open(folder.path());
