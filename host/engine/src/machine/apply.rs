@@ -352,6 +352,7 @@ impl Machine {
             memory_bytes,
             events,
             run_ends,
+            ..
         } = outcome;
         for end in run_ends {
             tally.lock().count_run(end);

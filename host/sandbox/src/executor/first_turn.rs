@@ -94,6 +94,7 @@ impl Executor {
             job.storage.discard();
         }
         job.fuel += turn.fuel;
+        job.trap_fuel += turn.trap_fuel;
         job.charge_entry(turn.entry_cost);
         let has_succeeded = matches!(turn.results[..], [Ok(_)]);
         if has_succeeded {
