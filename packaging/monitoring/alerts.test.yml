@@ -116,6 +116,7 @@ tests:
       - { series: 'raftkv_shards_unavailable{job="raftkv", instance="a", state="no_leader"}', values: 2x30 }
       - { series: 'raftkv_shards_unavailable{job="raftkv", instance="b", state="no_leader"}', values: 2x30 }
       - { series: 'raftkv_shards_unavailable{job="raftkv", instance="a", state="frozen"}', values: 0x19 1 }
+      - { series: 'raftkv_shards_unavailable{job="raftkv", instance="a", state="lagging"}', values: 3x30 }
     alert_rule_test:
       - { alertname: RaftKVShardsUnavailable, eval_time: 0m }
       - alertname: RaftKVShardsUnavailable

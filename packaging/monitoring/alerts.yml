@@ -38,7 +38,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not ready. Its /readyz has the reason."
       - alert: RaftKVShardsUnavailable
-        expr: max by (job, state) (raftkv_shards_unavailable) > 0
+        expr: max by (job, state) (raftkv_shards_unavailable{state!="lagging"}) > 0
         for: 1m
         labels: { severity: critical }
         annotations:

@@ -70,6 +70,8 @@ use crate::{
 /// these bounds. The least has room for the largest entry, whatever the leader's settings are.
 const LEAST_MESSAGE_BYTES: u64 = 32 << 20;
 const MOST_MESSAGE_BYTES: u64 = 256 << 20;
+/// For the messages other than appends, once that is used up.
+const RESERVED_MESSAGE_BYTES: usize = 4 << 20;
 /// Stack of an applier: a plugin's own stack limit must always be reached first.
 const APPLIER_STACK_BYTES: usize = 8 << 20;
 
@@ -108,6 +110,7 @@ pub struct MultiRaft {
     gate: OnceLock<gate::Gate>,
     holds: Arc<holding::Holds>,
     message_budget: Arc<Budget>,
+    message_reserve: Arc<Budget>,
     clock: Arc<dyn Clock>,
     liveness: Arc<Liveness>,
     time: Arc<ClusterTime>,
@@ -161,6 +164,7 @@ impl MultiRaft {
             gate: OnceLock::new(),
             holds: Arc::default(),
             message_budget: Budget::new(message_bytes as usize),
+            message_reserve: Budget::new(RESERVED_MESSAGE_BYTES),
             clock: Arc::clone(&parts.clock),
             liveness,
             time: Arc::new(ClusterTime::new(Arc::clone(&parts.clock), &config)),
@@ -414,14 +418,20 @@ impl MultiRaft {
         messages.retain(|message| !self.liveness.take_sign(from, message, &self.time));
         messages.retain(|message| !self.term_checks.take(from, message));
         let shares = shares(messages, self.inboxes.len(), RaftMessage::group);
-        for (inbox, share) in self.inboxes.iter().zip(shares) {
+        for (inbox, mut share) in self.inboxes.iter().zip(shares) {
             if share.is_empty() {
                 continue;
             }
-            let bytes = share.iter().map(RaftMessage::size).sum();
-            // Dropping is safe: Raft treats it as message loss and resends.
-            if let Some(permit) = self.message_budget.take(bytes) {
-                let _ = inbox.try_send(Input::Messages(from, share, Some(permit)));
+            let take = |share: &[RaftMessage], budget: &Arc<Budget>| {
+                budget.take(share.iter().map(RaftMessage::size).sum())
+            };
+            // Dropping is safe: Raft treats it as message loss and resends. Heartbeats and votes have a reserve.
+            let permit = take(&share, &self.message_budget).or_else(|| {
+                share.retain(|message| !message.is_append());
+                take(&share, &self.message_reserve).filter(|_| !share.is_empty())
+            });
+            if permit.is_some() {
+                let _ = inbox.try_send(Input::Messages(from, share, permit));
             }
         }
     }

@@ -25,7 +25,9 @@ use super::{
     link::{self, ByteStream, Link, Side, TICK},
     memory::Memory,
     outbox::Outbox,
+    paths::silence,
     peer::Path,
+    vitals::Latest,
     wire,
 };
 
@@ -114,12 +116,10 @@ impl Caller {
             }
             *self.peer.advertised.lock() = theirs.address;
             self.peer.take_path(path);
-            let Link { reader, writer } = link;
-            let link = Link { reader: reader.noting(&self.peer.latest), writer };
             // Futures of their own, so that the link's traffic does not poll them.
             let mut better = FuturesUnordered::from_iter([self.better(is_relayed)]);
             let mut express = FuturesUnordered::from_iter([self.keep_express_link()]);
-            let running = self.run(link, &self.peer.outbox);
+            let running = self.run(link, &self.peer.outbox, &self.peer.latest);
             self.peer.connected.store(true, Ordering::Relaxed);
             connected = tokio::select! {
                 biased;
@@ -132,7 +132,7 @@ impl Caller {
         }
     }
 
-    /// Keeps a second link on the present path. It rests while the first is silent: the heartbeats of a leader
+    /// Keeps a second link on the present path. It rests while either is silent: the heartbeats of a leader
     /// whose appends are stuck must stop too.
     async fn keep_express_link(&self) -> Infallible {
         loop {
@@ -140,9 +140,11 @@ impl Caller {
                 && let Ok(express) =
                     self.connect(Path::new(self.peer.path().route.clone(), None)).await
             {
+                let heard = Arc::default();
                 let has_broken = tokio::select! {
-                    _ = self.run(express.link, &self.peer.express) => true,
-                    () = self.silence() => false,
+                    _ = self.run(express.link, &self.peer.express, &heard) => true,
+                    () = silence(&heard) => false,
+                    () = silence(&self.peer.latest) => false,
                 };
                 self.peer.express.close();
                 if has_broken {
@@ -157,7 +159,12 @@ impl Caller {
 
     /// Opens `outbox` at once. The future sends what it is given and reads the answers until the link ends, and
     /// returns why it did.
-    fn run<'a>(&'a self, link: Link, outbox: &'a Outbox) -> impl Future<Output = Status> + 'a {
+    fn run<'a>(
+        &'a self,
+        link: Link,
+        outbox: &'a Outbox,
+        heard: &Arc<Latest>,
+    ) -> impl Future<Output = Status> + use<'a> {
         let Caller { peer, memory, .. } = self;
         let (to, sender, tell_folders) = (Arc::clone(peer), Arc::clone(memory), memory.teller());
         let outbox = outbox.open(link.writer, move |frame, messages| {
@@ -167,7 +174,7 @@ impl Caller {
             tell_folders(frame);
             to.sent.count(frame, messages);
         });
-        link::run(Side::Caller, link.reader, outbox, move |frame: PeerFrame| {
+        link::run(Side::Caller, link.reader.noting(heard), outbox, move |frame: PeerFrame| {
             // Answers hold no Raft messages, so even a replaced folder may use them.
             memory.hear(&peer.config.node_id, frame.folders);
             for response in frame.responses {

@@ -51,12 +51,16 @@ impl Peer {
         }
     }
 
-    /// Classifies a failed call. A connection that breaks while the link is heard counts against the link.
+    /// Classifies a failed order. A connection that breaks while the link is heard, and is not full, counts against it.
     fn call_failed(&self, status: &Status) -> RequestError {
         let error = failed(&self.config.node_id, status);
         // A status that the node itself has sent has no source.
         let has_broken = std::error::Error::source(status).is_some();
-        if has_broken && self.is_connected() && self.latest.is_fresh() {
+        if has_broken
+            && self.is_connected()
+            && self.latest.is_fresh()
+            && !self.outbox.is_backed_up()
+        {
             self.note_break(true);
         }
         error
@@ -155,7 +159,7 @@ impl Network {
         let answer = timeout(ANSWER_WITHIN, peer.path().scan_client()?.scan_shard(request)).await;
         let late = |_| RequestError::Unavailable("no answer in time".to_owned());
         let pages = answer.map_err(late)?;
-        pages.map(tonic::Response::into_inner).map_err(|status| peer.call_failed(&status))
+        pages.map(tonic::Response::into_inner).map_err(|s| failed(&peer.config.node_id, &s))
     }
 
     /// Checks who sends an order.

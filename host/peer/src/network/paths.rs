@@ -20,6 +20,7 @@ use super::{
     dial::{Caller, Connected},
     link::TICK,
     peer::Path,
+    vitals::Latest,
 };
 
 /// A relay wins only by this much, which is less than one lost packet costs.
@@ -34,6 +35,16 @@ const WON_RACES: u32 = 10;
 const LOST_RACES: u32 = 3;
 /// The time between two trials of one link.
 const TRIAL_EVERY: Duration = Duration::from_secs(10);
+
+/// Resolves when a link has been silent for [`SILENT_TICKS`].
+pub(super) async fn silence(link: &Latest) {
+    let mut silent_ticks = 0;
+    while silent_ticks < SILENT_TICKS {
+        let before = link.reads.load(Relaxed);
+        next_beat(TICK).await;
+        silent_ticks = if link.reads.load(Relaxed) == before { silent_ticks + 1 } else { 0 };
+    }
+}
 
 impl Caller {
     /// A link on the best path, or the failure of the direct one.
@@ -105,27 +116,14 @@ impl Caller {
         relayed
     }
 
-    /// Resolves when the link has been silent for [`SILENT_TICKS`].
-    pub(super) async fn silence(&self) {
-        let mut silent_ticks = 0;
-        while silent_ticks < SILENT_TICKS {
-            let before = self.reads();
-            next_beat(TICK).await;
-            silent_ticks = if self.reads() == before { silent_ticks + 1 } else { 0 };
-        }
-    }
-
-    fn reads(&self) -> u64 {
-        self.peer.latest.reads.load(Relaxed)
-    }
-
     async fn when_silent(&self) -> Connected {
+        let reads = || self.peer.latest.reads.load(Relaxed);
         loop {
-            self.silence().await;
-            let before = self.reads();
-            while self.reads() == before {
+            silence(&self.peer.latest).await;
+            let before = reads();
+            while reads() == before {
                 if let Some(relayed) = self.winning_relay().await
-                    && self.reads() == before
+                    && reads() == before
                 {
                     self.peer.latest.lost.notify_waiters();
                     return relayed;

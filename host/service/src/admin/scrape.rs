@@ -156,14 +156,17 @@ impl Scraper {
         figures.into_values().collect()
     }
 
-    /// The number of shards that lack a voter, or have one that is unreachable or quarantined here.
+    /// The number of shards that lack a voter, or have one that is unreachable, or quarantined or lagging here.
     fn under_replicated(&self, copy: &MetaState, peers: &[PeerFigures]) -> usize {
         let connected = peers.iter().filter(|peer| self.routing.is_reachable(&peer.node_id));
         let connected: BTreeSet<NodeId> =
             connected.map(|peer| node_number(&peer.node_id)).collect();
         let is_short = |shard: &ShardDescriptor| {
             let works = |node: NodeId| match node == self.info.number {
-                true => self.routing.has_replica(shard.group),
+                true => {
+                    self.routing.has_working_replica(shard.group)
+                        && self.routing.lag_of(shard.group).is_none()
+                }
                 false => connected.contains(&node),
             };
             let voters = &shard.membership.voters;

@@ -29,7 +29,7 @@ use raft_kv_common::{
 use raft_kv_peer::{Network, Vitals};
 use raft_kv_storage::{ShardDescriptor, node_number};
 use raft_kv_topology::meta::META_GROUP;
-use raft_lite::{GroupId, Membership, NodeId};
+use raft_lite::{GroupId, GroupStatus, Membership, NodeId};
 use tokio::time::sleep;
 
 use disks::{Disks, Finding};
@@ -108,13 +108,13 @@ impl Health {
         }
         let others = self.network.vitals();
         let vitals = self.with_disks(vitals, &mut records.disks, &others, before.is_down);
-        let (lagging, lag) = records.lags.note(self.raft.lags(self.routing.lag_patience()), now);
+        let (lagging, lag) = records.lags.note(self.lagging_replicas(), now);
         let lagging_replicas = lagging.len() as u64;
         self.routing.avoid_replicas(match vitals.is_slow {
             true => BTreeSet::from_iter(self.raft.groups()),
             false => lagging,
         });
-        let lacks_reach = !vitals.is_down && self.lacks_majorities(before, &others);
+        let lacks_reach = !vitals.is_down && self.lacks_majorities(before, others);
         let is_cut_off = records.reach.note(lacks_reach, now);
         Vitals { is_cut_off, lagging_replicas, lag_ms: lag.as_millis() as u64, ..vitals }
     }
@@ -147,12 +147,26 @@ impl Health {
         }
     }
 
+    /// A new replica, or one that waits for a module, is expected to lag. It is avoided, but its lag counts as zero.
+    fn lagging_replicas(&self) -> Vec<(GroupId, Duration)> {
+        let is_voter = |status: GroupStatus| status.membership.voters.contains_key(&status.replica);
+        let mut lagging = self.raft.lags(self.routing.lag_patience());
+        for (group, lag) in &mut lagging {
+            if !self.raft.status(*group).is_some_and(is_voter)
+                || self.raft.is_halted_or_parked(*group)
+            {
+                *lag = Duration::ZERO;
+            }
+        }
+        lagging
+    }
+
     /// Whether most shards have no majority among this node and those that it reaches and hears steadily.
-    fn lacks_majorities(&self, own: &Vitals, others: &BTreeMap<String, Vitals>) -> bool {
-        let steady = reach::steady((&self.info.node_id, own), others).into_iter();
-        let up = steady.filter(|node| !others[*node].is_down).map(|node| node_number(node));
-        let heard = up.filter(|node| !self.raft.is_silent(*node));
-        let able = BTreeSet::from_iter(heard.chain([self.info.number]));
+    fn lacks_majorities(&self, own: &Vitals, mut others: BTreeMap<String, Vitals>) -> bool {
+        others.retain(|node, its| !its.is_down && !self.raft.is_silent(node_number(node)));
+        let steady = reach::steady((&self.info.node_id, own), &others).into_iter();
+        let able = steady.map(|node| node_number(node)).chain([self.info.number]);
+        let able = BTreeSet::from_iter(able);
         let copy = self.meta.copy().clone();
         able.len() < copy.nodes.len() && {
             let lacking = copy.user_shards().filter(|shard| !has_majority(shard, &able)).count();

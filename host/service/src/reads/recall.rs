@@ -197,7 +197,10 @@ impl Reads {
         let deadline = Instant::now() + Duration::from_millis(order.timeout_ms.into());
         let options = CallOptions { deadline: Some(deadline), ..CallOptions::default() };
         let outcomes = self.recall_here(&route, &writes, reach, options).await;
-        let outcomes = outcomes.map_err(|error| RequestError::Unavailable(error.to_string()))?;
+        let outcomes = outcomes.map_err(|error| match error {
+            ServiceError::ResourceExhausted { .. } => RequestError::Overloaded,
+            error => RequestError::Unavailable(error.to_string()),
+        })?;
         Ok(outcomes
             .into_iter()
             .map(|one| QueryAnswer { outcome: one.map(outcome_to_wire) })

@@ -51,7 +51,7 @@ impl Routing {
 
     /// Whether this node has a replica, and refuses new data because its disk is nearly full.
     pub fn is_on_full_disk(&self, route: &ShardRoute) -> bool {
-        self.metrics.disks().is_nearly_full && self.has_replica(route.group)
+        self.metrics.disks().is_nearly_full && self.has_working_replica(route.group)
     }
 
     /// Whether this node is connected to most of a shard's voters, counting itself.

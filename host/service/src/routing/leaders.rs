@@ -55,12 +55,15 @@ impl Routing {
         }
     }
 
-    /// Whether this node has a working replica of a group. One that is quarantined, waits for a
-    /// module, lags or is on a node that is down does not count, so requests go to other nodes.
+    /// Whether this node has a replica of a group that works and is not avoided. Otherwise requests go to other nodes.
     pub(crate) fn has_replica(&self, group: GroupId) -> bool {
+        self.has_working_replica(group) && !self.leaves_to_leader(group)
+    }
+
+    /// A replica that is quarantined, waits for a module or is on a node that is down does not work.
+    pub(crate) fn has_working_replica(&self, group: GroupId) -> bool {
         self.machine.shard(group).is_some()
             && !self.raft.is_halted_or_parked(group)
-            && !self.leaves_to_leader(group)
             && !self.network.is_down()
     }
 
@@ -134,8 +137,9 @@ impl Routing {
     /// (…), node3 (…)`.
     pub(crate) fn missing_votes(&self, group: GroupId) -> String {
         let own = self.machine.shard(group).map(|shard| shard.record().shard.clone());
-        let known = || self.meta.copy().shards.get(&group).cloned();
-        let Some(record) = own.or_else(known) else { return String::new() };
+        let known = self.meta.copy().shards.get(&group).cloned();
+        let newest = known.into_iter().chain(own).max_by_key(|record| record.epoch);
+        let Some(record) = newest else { return String::new() };
         let voters = record.node_ids(&record.membership.voters);
         let others = voters.iter().filter(|node| **node != self.info.node_id);
         let is_out = self.network.is_down() && voters.contains(&self.info.node_id);

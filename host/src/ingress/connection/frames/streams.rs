@@ -26,9 +26,11 @@ use crate::ingress::{connection::MAX_LOCAL_RESETS, limits::pressure::Share};
 
 /// A smaller change of the limit is not announced, unless it is a quarter of the share.
 const STEP: usize = 32;
-/// Refusals begin when the calls that were given up outnumber the answered ones by this many.
-const MOST_LOSSES: usize = 16;
-/// They end after this time, because the callers may have become patient.
+/// Each call that is given up takes from a credit, and each answer adds to it. Refusals begin when it is used up. It
+/// is at most the share and this many more.
+const LEAST_CREDIT: usize = 16;
+/// The limit falls again after this time, because the callers may have become patient. Refusals go on for as long
+/// again, for the calls that were sent meanwhile.
 const REFUSING: Duration = Duration::from_secs(1);
 /// The limit during refusals, in full shares.
 const REFUSING_SHARES: usize = 4;
@@ -78,8 +80,9 @@ pub(in crate::ingress::connection) struct Streams {
     /// The streams that were opened since the last turn, or since there was nothing to read.
     burst: usize,
     turn: Option<JoinHandle<()>>,
-    losses: usize,
-    refuses_until: Option<Instant>,
+    credit: usize,
+    /// When the credit was last used up, until the refusals end.
+    lost_at: Option<Instant>,
 }
 
 impl Streams {
@@ -100,8 +103,8 @@ impl Streams {
             newest: 0,
             burst: 0,
             turn: None,
-            losses: 0,
-            refuses_until: None,
+            credit: limit + LEAST_CREDIT,
+            lost_at: None,
         }
     }
 
@@ -120,20 +123,28 @@ impl Streams {
     pub(super) fn adjust(&mut self, connection: &Waker) -> Option<usize> {
         self.lasting.upgrade()?.register(connection);
         let lasting = self.lasting.strong_count().saturating_sub(1);
-        if self.refuses_until.take_if(|until| *until <= Instant::now()).is_some() {
+        if self.lost_at.take_if(|at| at.elapsed() > 2 * REFUSING).is_some() {
             self.share.set_refuses(false);
         }
+        let is_raised = self.lost_at.is_some_and(|at| at.elapsed() < REFUSING);
         // Long answers alone could use up a lowered share.
         let (share, beside) = match self.share.lowered() {
-            _ if self.refuses_until.is_some() => (REFUSING_SHARES * self.share.full(), lasting),
+            _ if is_raised => (REFUSING_SHARES * self.share.full(), lasting),
             Some(lowered) => (lowered, lasting.max(self.answering)),
             None => (self.share.full(), lasting),
         };
         let (wanted, step) = (share + beside, (share / 4).clamp(1, STEP));
         (self.limit < share || wanted.abs_diff(self.limit) >= step).then(|| {
-            (self.limit, self.highest_limit) = (wanted, wanted.max(self.highest_limit));
+            let usual = wanted.min(self.share.full() + beside);
+            (self.limit, self.highest_limit) = (wanted, usual.max(self.highest_limit));
             wanted
         })
+    }
+
+    /// The highest limit that the client may know.
+    fn most_streams(&self) -> usize {
+        let raised = self.lost_at.map_or(0, |_| (REFUSING_SHARES - 1) * self.share.full());
+        self.highest_limit + raised
     }
 
     /// Ready when the connection may be read.
@@ -158,15 +169,15 @@ impl Streams {
         if stream > self.newest {
             (self.newest, self.burst) = (stream, self.burst + 1);
             self.open.insert(stream, Stream::default());
-            if self.open.len() > self.highest_limit {
+            if self.open.len() > self.most_streams() {
                 self.excess.beyond.fetch_add(1, Relaxed);
             } else {
                 // hyper hands over no request for a stream that it rejects itself.
                 let within = self.excess.within.load(Relaxed) + 1;
-                self.excess.within.store(within.min(self.highest_limit), Relaxed);
+                self.excess.within.store(within.min(self.most_streams()), Relaxed);
             }
         }
-        if self.open.len() > self.highest_limit + MAX_LOCAL_RESETS {
+        if self.open.len() > self.most_streams() + MAX_LOCAL_RESETS {
             let reason = "the client opens more streams than it was allowed";
             return Err(io::Error::other(Bound::MaxRequests.refusal(reason)));
         }
@@ -175,9 +186,10 @@ impl Streams {
 
     /// A reset that comes after the whole answer also takes that answer back. The end of a watch or scan is no loss.
     fn note_reset(&mut self, stream: u32) {
-        self.losses += self.open.get(&stream).map_or(2, |it| usize::from(!it.is_answering));
-        if self.losses >= MOST_LOSSES {
-            (self.losses, self.refuses_until) = (0, Some(Instant::now() + REFUSING));
+        let lost = self.open.get(&stream).map_or(2, |it| usize::from(!it.is_answering));
+        self.credit = self.credit.saturating_sub(lost);
+        if self.credit == 0 {
+            (self.credit, self.lost_at) = (LEAST_CREDIT, Some(Instant::now()));
             self.share.set_refuses(true);
         }
     }
@@ -194,7 +206,8 @@ impl Streams {
         }
         let Some(stream) = self.open.get_mut(&head.stream) else { return };
         if answers && !std::mem::replace(&mut stream.is_answering, true) {
-            (self.answering, self.losses) = (self.answering + 1, self.losses.saturating_sub(1));
+            let most = self.share.lowered().unwrap_or(self.share.full()) + LEAST_CREDIT;
+            (self.answering, self.credit) = (self.answering + 1, most.min(self.credit + 1));
         }
         if head.kind == RESET || ends && stream.ended.replace(side).is_some_and(|it| it != side) {
             self.answering -= usize::from(stream.is_answering);
