@@ -5,6 +5,7 @@
 //! compressed, which every client has to accept.
 
 mod answers;
+mod bill;
 mod inflation;
 
 use std::{
@@ -12,7 +13,7 @@ use std::{
     thread::available_parallelism,
 };
 
-use futures::TryFutureExt;
+use futures::{FutureExt, TryFutureExt};
 use http::{HeaderName, HeaderValue, Request};
 use raft_kv_service::MAX_MODULE_BYTES;
 use tokio::{
@@ -29,6 +30,7 @@ use super::{
 };
 
 pub(super) use answers::Gzip;
+pub(super) use bill::Bill;
 pub(super) use inflation::{Encoding, Inflation, SHORT_BYTES};
 
 static ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
@@ -51,6 +53,8 @@ pub(super) struct Compressed {
     pub(super) most_inflated: usize,
     /// It is charged for the bytes that inflating adds.
     pub(super) account: Option<Arc<Account>>,
+    /// A pipeline opens whatever its caller's debt, and charges its decoded operations itself.
+    pub(super) is_pipeline: bool,
 }
 
 /// Replaces a call's `grpc-encoding` with the extension [`Compressed`], or refuses the encoding.
@@ -82,11 +86,10 @@ pub(super) fn check(
         // Such a message needs neither a thread nor a part of the budget.
         None => (SHORT_BYTES, STRANGER_BYTES),
     };
-    // A pipeline charges its decoded operations itself.
-    let is_charged =
-        |account: &Arc<Account>| account.limits_bytes() && class.kind != Kind::Pipeline;
-    let account = head.extensions().get::<Arc<Account>>().cloned().filter(is_charged);
-    head.extensions_mut().insert(Compressed { encoding, most_sent, most_inflated, account });
+    let account = head.extensions().get::<Arc<Account>>().cloned();
+    let is_pipeline = class.kind == Kind::Pipeline;
+    let call = Compressed { encoding, most_sent, most_inflated, account, is_pipeline };
+    head.extensions_mut().insert(call);
     Ok(())
 }
 
@@ -96,6 +99,20 @@ pub(super) fn advertise(answer: Answering) -> Answering {
         response.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static(ENCODINGS));
         response
     }))
+}
+
+/// Waits for a thread, and runs `work` on it. The work must be a few milliseconds, since others wait behind it.
+async fn run_in_turn<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, JoinError> {
+    let working = async move {
+        let thread = THREADS.acquire().await.expect("the semaphore is never closed");
+        run_aside(thread, work).await
+    };
+    // A task, because a paused pipeline does not poll its body, and would sit on its turn.
+    let (working, result) = working.remote_handle();
+    tokio::spawn(working);
+    result.await
 }
 
 /// Runs `work` beside the threads that serve connections. It keeps the permit even if its caller leaves.

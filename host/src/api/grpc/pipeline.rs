@@ -25,7 +25,7 @@ use bytes::Bytes;
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use raft_kv_common::{bounds::Bound, trace::Parent};
 use raft_kv_proto::{
-    message,
+    decode_message, message,
     v1::{
         self, pipeline_request::Request as ProtoRequest, pipeline_response::Result as ProtoResult,
     },
@@ -168,8 +168,14 @@ impl Chunk {
     ) -> Poll<Chunk> {
         let mut chunk = Chunk { timeout_ms: Some(0), ..Chunk::default() };
         while chunk.count() < CHUNK_REQUESTS && chunk.end.is_none() {
-            match stream.poll_next_unpin(context) {
-                Poll::Ready(Some(Ok(message))) => chunk.push(pipeline, message),
+            match stream.poll_bytes(context) {
+                Poll::Ready(Some(Ok(encoded))) => {
+                    let bytes = encoded.len();
+                    match decode_message(encoded) {
+                        Ok(message) => chunk.push(pipeline, message, bytes),
+                        Err(status) => chunk.end = Some(Err(status)),
+                    }
+                }
                 Poll::Ready(Some(Err(status))) => chunk.end = Some(Err(status)),
                 Poll::Ready(None) => chunk.end = Some(Ok(())),
                 Poll::Pending if chunk.count() == 0 => return Poll::Pending,
@@ -180,12 +186,12 @@ impl Chunk {
     }
 
     /// Parses a message at once: decoded, it can take far more memory than its command.
-    fn push(&mut self, pipeline: &Pipeline, message: v1::PipelineRequest) {
+    fn push(&mut self, pipeline: &Pipeline, message: v1::PipelineRequest, bytes: usize) {
         if self.tags.is_empty() {
             self.tags.reserve(USUAL_REQUESTS);
             self.requests.reserve(USUAL_REQUESTS);
         }
-        let admitted = pipeline.charges.admit(&message);
+        let admitted = pipeline.charges.admit(bytes);
         let v1::PipelineRequest { tag, timeout_ms, request, .. } = message;
         let limited = self.timeout_ms.filter(|_| timeout_ms != 0);
         self.timeout_ms = limited.map(|longest| longest.max(timeout_ms));

@@ -4,7 +4,7 @@
 //! - has raw bytes, such as a value, or hardly shrinks;
 //! - is a stream, whose parts have to leave at once;
 //! - has an `ETag`, which clients send back as a version, and which would have to differ in gzip;
-//! - would have to wait for a thread.
+//! - finds no free thread. Once it has begun, it takes turns with the compressed messages.
 
 use std::io::Write;
 
@@ -19,7 +19,7 @@ use http::{HeaderMap, HeaderValue, Request, header};
 use http_body_util::BodyExt;
 use raft_kv_service::Answers;
 
-use super::{THREADS, run_aside};
+use super::{THREADS, run_aside, run_in_turn};
 use crate::ingress::{
     class::{Class, Framing},
     stack::{Answering, Member},
@@ -29,6 +29,8 @@ use crate::ingress::{
 const LEAST_BYTES: u64 = 16 << 10;
 /// An answer is compressed if this much of its beginning shrinks by a third. Base64 alone shrinks by a quarter.
 const SAMPLE_BYTES: usize = 64 << 10;
+/// The rest gives up its thread after each piece of this length.
+const PIECE_BYTES: usize = 256 << 10;
 
 /// A request whose answer may be compressed.
 pub(in crate::ingress) struct Gzip {
@@ -93,22 +95,24 @@ fn is_long_text(response: &Response) -> bool {
         && !response.headers().contains_key(header::ETAG)
 }
 
-async fn gzip_aside(text: Bytes) -> Option<Bytes> {
+async fn gzip_aside(mut text: Bytes) -> Option<Bytes> {
     let thread = THREADS.try_acquire().ok()?;
-    run_aside(thread, move || gzip(&text)).await.ok()?
+    let sample = text.split_to(text.len().min(SAMPLE_BYTES));
+    let mut encoder = run_aside(thread, move || begin_gzip(&sample)).await.ok()??;
+    while !text.is_empty() {
+        let piece = text.split_to(text.len().min(PIECE_BYTES));
+        let write = move || encoder.write_all(&piece).is_ok().then_some(encoder);
+        encoder = run_in_turn(write).await.ok()??;
+    }
+    Some(Bytes::from(encoder.finish().ok()?.into_boxed_slice()))
 }
 
-/// None if the text hardly shrinks.
-fn gzip(text: &[u8]) -> Option<Bytes> {
-    let (sample, rest) = text.split_at(text.len().min(SAMPLE_BYTES));
+/// None if the sample hardly shrinks.
+fn begin_gzip(sample: &[u8]) -> Option<GzEncoder<Vec<u8>>> {
     let mut encoder = GzEncoder::new(Vec::<u8>::new(), Compression::fast());
     encoder.write_all(sample).ok()?;
     encoder.flush().ok()?;
-    if 3 * encoder.get_ref().len() > 2 * sample.len() {
-        return None;
-    }
-    encoder.write_all(rest).ok()?;
-    Some(Bytes::from(encoder.finish().ok()?.into_boxed_slice()))
+    (3 * encoder.get_ref().len() <= 2 * sample.len()).then_some(encoder)
 }
 
 /// Whether the client takes gzip, and does not prefer the plain answer.
@@ -157,7 +161,7 @@ mod tests {
     #[test]
     fn text_that_hardly_shrinks_is_not_compressed() {
         let noise = Vec::from_iter((0..SAMPLE_BYTES).map(|_| rand::random::<u8>()));
-        assert_eq!(gzip(BASE64_STANDARD.encode(noise).as_bytes()), None);
-        assert!(gzip(&b"text ".repeat(SAMPLE_BYTES)).unwrap().len() < SAMPLE_BYTES);
+        assert!(begin_gzip(BASE64_STANDARD.encode(noise).as_bytes()).is_none());
+        assert!(begin_gzip(&b"text".repeat(SAMPLE_BYTES / 4)).is_some());
     }
 }

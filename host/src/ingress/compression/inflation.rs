@@ -8,10 +8,9 @@ use std::{
 
 use bytes::{Buf, Bytes};
 use flate2::write::{MultiGzDecoder, ZlibDecoder};
-use futures::FutureExt;
 use tonic::Status;
 
-use super::{THREADS, run_aside};
+use super::{Bill, run_in_turn};
 
 /// A compressed message up to this length begins to be inflated on the thread that serves its call.
 pub(in crate::ingress) const SHORT_BYTES: usize = 1 << 10;
@@ -64,15 +63,20 @@ impl Decoder for ZlibDecoder<Vec<u8>> {
 pub(in crate::ingress) struct Inflation {
     decoder: Box<dyn Decoder>,
     input: Bytes,
+    bill: Bill,
 }
 
 impl Inflation {
-    pub(in crate::ingress) fn new(encoding: Encoding, input: Bytes) -> Self {
+    pub(in crate::ingress) fn new(encoding: Encoding, input: Bytes, bill: Bill) -> Self {
         let decoder: Box<dyn Decoder> = match encoding {
             Encoding::Gzip => Box::new(MultiGzDecoder::new(Vec::<u8>::new())),
             Encoding::Deflate => Box::new(ZlibDecoder::new(Vec::<u8>::new())),
         };
-        Inflation { decoder, input }
+        Inflation { decoder, input, bill }
+    }
+
+    pub(in crate::ingress) fn into_bill(self) -> Bill {
+        self.bill
     }
 
     /// Whether the piece that was just made is the last. The message is then known to be sound.
@@ -87,22 +91,18 @@ impl Inflation {
 
     /// Makes a long piece on another thread. Messages take turns at the threads.
     pub(in crate::ingress) async fn long_piece(self) -> Result<(Self, Bytes), Status> {
-        let making = async move {
-            let thread = THREADS.acquire().await.expect("the semaphore is never closed");
-            run_aside(thread, move || self.piece(LONG)).await
-        };
-        // A task, because a paused pipeline does not poll its body, and would sit on its turn.
-        let (making, made) = making.remote_handle();
-        tokio::spawn(making);
-        made.await.map_err(|error| Status::internal(error.to_string()))?
+        let made = run_in_turn(move || self.piece(LONG)).await;
+        made.map_err(|error| Status::internal(error.to_string()))?
     }
 
     fn piece(mut self, effort: Effort) -> Result<(Self, Bytes), Status> {
+        let decoded = self.decode(effort);
+        let piece = mem::take(self.decoder.output());
+        self.bill.add(piece.len());
         // With the code that gRPC prescribes.
-        self.decode(effort).map_err(|error| {
+        decoded.map_err(|error| {
             Status::internal(format!("the message is not in the call's grpc-encoding: {error}"))
         })?;
-        let piece = mem::take(self.decoder.output());
         Ok((self, piece.into()))
     }
 

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Instant};
 
 use http::Extensions;
 use prost::Message;
-use raft_kv_proto::v1::{PipelineRequest, PipelineResponse};
+use raft_kv_proto::v1::PipelineResponse;
 use raft_kv_service::{Request, ServiceError};
 use tokio::time::sleep_until;
 
@@ -19,10 +19,10 @@ impl Charges {
         Charges(extensions.get().cloned())
     }
 
-    /// Charges an operation, or refuses it.
-    pub(super) fn admit(&self, message: &PipelineRequest) -> Result<(), ServiceError> {
+    /// Charges an operation, or refuses it. `bytes` is the length of its message, with any unknown fields.
+    pub(super) fn admit(&self, bytes: usize) -> Result<(), ServiceError> {
         let Some(account) = &self.0 else { return Ok(()) };
-        account.admit(message.encoded_len(), Instant::now())
+        account.admit(bytes, Instant::now())
     }
 
     /// Charges the answers to admitted operations.

@@ -6,7 +6,8 @@
 //!
 //! Invariants:
 //! - a handler gets no byte of a message whose checksum is wrong;
-//! - a message that is not handed over at once counts towards the budget, with the longer of its two forms.
+//! - a message that is not handed over at once counts towards the budget, with the longer of its two forms;
+//! - the first pass is charged to the caller however it ends ([`Bill`]).
 
 use std::{mem, time::Instant};
 
@@ -16,13 +17,13 @@ use axum::{
 };
 use bytes::Bytes;
 use futures::stream;
-use tokio::task::yield_now;
+use tokio::{task::yield_now, time::sleep};
 use tonic::Status;
 
 use super::{Arriving, PREFIX_BYTES, Sequel, Unread, message_length, second_message};
 use crate::ingress::{
-    compression::{Compressed, Inflation, SHORT_BYTES},
-    status::oversized_message,
+    compression::{Bill, Compressed, Inflation, SHORT_BYTES},
+    status::{oversized_message, status_of},
 };
 
 /// The memory of a decoder.
@@ -52,6 +53,8 @@ pub(super) struct Inflater {
     unread: Bytes,
     /// Counts up to [`TURN_BYTES`].
     effort: usize,
+    /// The bill of the last message that was measured.
+    bill: Bill,
 }
 
 impl Inflater {
@@ -59,8 +62,8 @@ impl Inflater {
     pub(super) fn wrap(mut arriving: Arriving, body: Body, call: Compressed) -> Body {
         arriving.keeps_room = true;
         let rest = Unread(Some((arriving, body.into_data_stream())));
-        let inflater =
-            Inflater { rest, call, state: State::Between, unread: Bytes::new(), effort: 0 };
+        let (state, unread, bill) = (State::Between, Bytes::new(), Bill::default());
+        let inflater = Inflater { rest, call, state, unread, effort: 0, bill };
         Body::from_stream(stream::try_unfold(inflater, Inflater::next_piece))
     }
 
@@ -68,6 +71,8 @@ impl Inflater {
         let state = mem::replace(&mut self.state, State::Between);
         let piece = match state {
             State::Between => {
+                // A handler reads on only if it has accepted the last message.
+                self.bill.close();
                 if !self.has_more().await? {
                     return Ok(None);
                 }
@@ -82,7 +87,7 @@ impl Inflater {
                     return Err(oversized_message(self.call.most_inflated).into());
                 }
                 self.hold(length.max(message.len())).await?;
-                let inflation = Inflation::new(self.call.encoding, message);
+                let inflation = Inflation::new(self.call.encoding, message, Bill::default());
                 self.inflate(inflation).await?
             }
             State::Inflating(inflation) => self.inflate(inflation).await?,
@@ -120,15 +125,17 @@ impl Inflater {
     async fn measure(&mut self, message: Bytes) -> Result<Bytes, Status> {
         let (mut inflation, mut piece) = self.first_piece(message.clone()).await?;
         let (mut length, is_whole) = (piece.len(), inflation.is_done());
+        let mut has_waited = message.len() > SHORT_BYTES;
         while !inflation.is_done() && length <= self.call.most_inflated {
             drop(piece);
             self.hold(message.len()).await?;
+            if !mem::replace(&mut has_waited, true) {
+                self.wait_out_debt().await?;
+            }
             (inflation, piece) = inflation.long_piece().await?;
             length += piece.len();
         }
-        if let Some(account) = &self.call.account {
-            account.charge(length.saturating_sub(message.len()), Instant::now());
-        }
+        self.bill = inflation.into_bill();
         if !is_whole {
             (self.state, piece) = (State::Announced { message, length }, Bytes::new());
         }
@@ -138,17 +145,34 @@ impl Inflater {
 
     async fn first_piece(&mut self, message: Bytes) -> Result<(Inflation, Bytes), Status> {
         let sent = message.len();
+        let bill = Bill::new(&self.call, sent);
         if sent > SHORT_BYTES {
             self.hold(sent).await?;
-            return Inflation::new(self.call.encoding, message).long_piece().await;
+            self.wait_out_debt().await?;
+            return Inflation::new(self.call.encoding, message, bill).long_piece().await;
         }
         if self.effort >= TURN_BYTES {
             self.effort = 0;
             yield_now().await;
         }
-        let (inflation, piece) = Inflation::new(self.call.encoding, message).short_piece()?;
+        let (inflation, piece) = Inflation::new(self.call.encoding, message, bill).short_piece()?;
         self.effort += INPUT_WEIGHT * sent + piece.len();
         Ok((inflation, piece))
+    }
+
+    /// Precedes a message's first long piece. A pipeline can refuse an operation only once it is inflated, so
+    /// the message waits instead. It keeps its room meanwhile, and so may wait no longer than a silent client.
+    async fn wait_out_debt(&mut self) -> Result<(), Status> {
+        let silence = self.source().0.room.silence;
+        if self.call.is_pipeline
+            && let Some(account) = self.call.account.clone()
+        {
+            let wait = account.wait_within(silence, Instant::now()).map_err(status_of)?;
+            if let Some(wait) = wait {
+                sleep(wait).await;
+            }
+        }
+        Ok(())
     }
 
     /// The next piece of the second pass.

@@ -77,25 +77,30 @@ impl Drop for Place {
 }
 
 impl Rates {
-    /// Takes one request and its bytes, or tells which limit is reached and for how long.
-    fn admit(&mut self, bytes: usize, now: Instant) -> Result<(), (Bound, Duration)> {
+    /// Which limit is reached and for how long, if a request would be refused.
+    fn reached(&self, now: Instant) -> Option<(Bound, Duration)> {
         // `None` is less than any wait.
         match (self.requests.wait_for(1, now), self.bytes.wait_for(0, now)) {
             (Some(wait), for_bytes) if Some(wait) >= for_bytes => {
-                Err((Bound::CallerRequests, wait))
+                Some((Bound::CallerRequests, wait))
             }
-            (_, Some(wait)) => Err((Bound::CallerBytes, wait)),
-            _ => {
-                self.requests.take(1, now);
-                self.bytes.take(bytes, now);
-                Ok(())
-            }
+            (_, for_bytes) => for_bytes.map(|wait| (Bound::CallerBytes, wait)),
         }
+    }
+
+    /// Takes one request and its bytes, unless a limit is reached.
+    fn admit(&mut self, bytes: usize, now: Instant) -> Result<(), (Bound, Duration)> {
+        if let Some(reached) = self.reached(now) {
+            return Err(reached);
+        }
+        self.requests.take(1, now);
+        self.bytes.take(bytes, now);
+        Ok(())
     }
 }
 
 impl Account {
-    pub(super) fn new(name: String, label: &str, quota: Quota, now: Instant) -> Arc<Self> {
+    pub(crate) fn new(name: String, label: &str, quota: Quota, now: Instant) -> Arc<Self> {
         let bucket = |rate| TokenBucket::full(rate, BURST, now).with_longest_debt(LONGEST_DEBT);
         let rates = Mutex::new(Rates {
             requests: bucket(quota.requests_per_second),
@@ -110,6 +115,19 @@ impl Account {
     pub(crate) fn admit(&self, bytes: usize, now: Instant) -> Result<(), ServiceError> {
         let admitted = self.rates.lock().admit(bytes, now);
         admitted.map_err(|(bound, wait)| self.refusal(bound, wait))
+    }
+
+    /// The time until a request would be admitted, if not now. Refuses one that would wait beyond `patience`.
+    pub(crate) fn wait_within(
+        &self,
+        patience: Duration,
+        now: Instant,
+    ) -> Result<Option<Duration>, ServiceError> {
+        let reached = self.rates.lock().reached(now);
+        match reached {
+            Some((bound, wait)) if wait > patience => Err(self.refusal(bound, wait)),
+            _ => Ok(reached.map(|(_, wait)| wait)),
+        }
     }
 
     /// Admits a request for the routing table.

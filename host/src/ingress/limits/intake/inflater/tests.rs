@@ -1,6 +1,6 @@
-//! Compressed messages that are cut anywhere, damaged, too long, or beyond the budget.
+//! Compressed messages that are cut anywhere, damaged, too long, or beyond the budget or their caller's limits.
 
-use std::{convert::Infallible, io::Write};
+use std::{convert::Infallible, io::Write, sync::Arc};
 
 use flate2::{
     Compression,
@@ -13,6 +13,7 @@ use tonic::Code;
 
 use super::*;
 use crate::ingress::{
+    Account, Quota,
     compression::Encoding,
     limits::intake::tests::{arriving, room},
 };
@@ -36,11 +37,26 @@ fn compressed(encoding: Encoding, message: &[u8]) -> Vec<u8> {
     output
 }
 
+fn call(encoding: Encoding) -> Compressed {
+    Compressed { encoding, most_sent: MOST, most_inflated: MOST, account: None, is_pipeline: false }
+}
+
 fn inflated(arriving: Arriving, encoding: Encoding, sent: &[u8], piece_bytes: usize) -> Body {
     let piece = |piece| Ok::<_, Infallible>(Bytes::copy_from_slice(piece));
     let pieces: Vec<_> = sent.chunks(piece_bytes).map(piece).collect();
-    let call = Compressed { encoding, most_sent: MOST, most_inflated: MOST, account: None };
-    Inflater::wrap(arriving, Body::from_stream(stream::iter(pieces)), call)
+    Inflater::wrap(arriving, Body::from_stream(stream::iter(pieces)), call(encoding))
+}
+
+/// A caller whose limit is 1 KiB a second.
+fn caller(now: Instant) -> Arc<Account> {
+    Account::new(String::new(), "", Quota { bytes_per_second: 1 << 10, ..Quota::default() }, now)
+}
+
+/// The body of that caller's call, with one message in gzip.
+fn charged(account: &Arc<Account>, is_pipeline: bool, message: &[u8]) -> Body {
+    let call =
+        Compressed { account: Some(Arc::clone(account)), is_pipeline, ..call(Encoding::Gzip) };
+    Inflater::wrap(arriving(&room(BUDGET), true, is_pipeline), Body::from(framed(1, message)), call)
 }
 
 fn status_of(error: axum::Error) -> Status {
@@ -112,6 +128,47 @@ async fn a_message_takes_its_room_only_once_its_handler_has_accepted_its_length(
         let refused = status_of(pieces.next().await.unwrap().unwrap_err());
         assert!(refused.message().contains(bound), "{refused:?}");
         assert_eq!(room.bytes.available_permits(), budget);
+    }
+}
+
+#[tokio::test]
+async fn a_message_is_charged_however_it_ends_unless_a_pipeline_has_accepted_it() {
+    let sound = compressed(Encoding::Gzip, &vec![0; 2 << 20]);
+    let mut wrong_sum = compressed(Encoding::Gzip, &vec![0; 1 << 19]);
+    *wrong_sum.last_mut().unwrap() ^= 1;
+    let oversized = sound.repeat(8);
+    for is_pipeline in [false, true] {
+        // The message, the most pieces that its handler reads, and about how many KiB are charged.
+        for (message, pieces, kibibytes) in [
+            (&wrong_sum, 9, 400..600),
+            (&oversized, 9, 3600..4000),
+            (&sound, 1, 2000..2500),
+            (&sound, 9, if is_pipeline { 0..1 } else { 2000..2500 }),
+        ] {
+            let start = Instant::now();
+            let account = caller(start);
+            let body = charged(&account, is_pipeline, message);
+            body.into_data_stream().take(pieces).count().await;
+            let debt = account.charge(0, start).unwrap_or_default().as_secs();
+            // A debt lasts an hour at most.
+            assert!(kibibytes.contains(&debt), "{is_pipeline}: {debt}, not {kibibytes:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_pipeline_in_a_long_debt_inflates_only_short_messages() {
+    let account = caller(Instant::now());
+    account.charge(1 << 20, Instant::now());
+    let short = compressed(Encoding::Gzip, b"short");
+    let read = charged(&account, true, &short).collect().await.unwrap().to_bytes();
+    assert_eq!(read, framed(0, b"short"));
+    // The first begins as a short piece.
+    for length in [100_000, 2 << 20] {
+        let long = compressed(Encoding::Gzip, &vec![0; length]);
+        let first = charged(&account, true, &long).into_data_stream().next().await.unwrap();
+        let refused = status_of(first.unwrap_err());
+        assert!(refused.message().contains("caller-bytes"), "{refused:?}");
     }
 }
 
