@@ -13,7 +13,10 @@ use parking_lot::Mutex;
 use prost::Message;
 use raft_kv_proto::v1;
 
-use crate::ingress::PREFIX_BYTES;
+use crate::ingress::{
+    PREFIX_BYTES,
+    compression::{Bill, Encoding, Inflation},
+};
 
 /// A longer message is not read.
 const KEPT_BYTES: usize = 1 << 10;
@@ -74,11 +77,12 @@ impl Target {
         }))
     }
 
-    /// None unless a whole, uncompressed message has arrived.
+    /// None unless a whole message has arrived.
     pub(super) fn describe(&self) -> Option<String> {
         let kept = self.kept.lock();
-        let message =
-            kept.get(PREFIX_BYTES..).filter(|message| !message.is_empty() && kept[0] == 0)?;
+        let sent = kept.get(PREFIX_BYTES..).filter(|sent| !sent.is_empty())?;
+        let sent = Bytes::copy_from_slice(sent);
+        let message = if kept[0] == 0 { sent } else { inflated(&sent)? };
         Some(match self.kind {
             Kind::Named(noun) => {
                 format!("{noun} {}", Named::decode(message).ok()?.names.join(", "))
@@ -87,5 +91,42 @@ impl Target {
                 format!("operation {}", v1::OperationRequest::decode(message).ok()?.id)
             }
         })
+    }
+}
+
+/// The encodings begin differently, so at most one of them fits.
+fn inflated(sent: &Bytes) -> Option<Bytes> {
+    [Encoding::Gzip, Encoding::Deflate].into_iter().find_map(|encoding| {
+        let inflation = Inflation::new(encoding, sent.clone(), Bill::default());
+        let (rest, message) = inflation.short_piece().ok()?;
+        (rest.is_done() && (1..=KEPT_BYTES).contains(&message.len())).then_some(message)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use flate2::{
+        Compression,
+        write::{GzEncoder, ZlibEncoder},
+    };
+
+    use super::*;
+
+    #[test]
+    fn a_compressed_message_names_its_target_unless_it_is_long() {
+        for (name, expected) in [("b".to_owned(), Some("shard b")), ("x".repeat(2_000), None)] {
+            let message = Named { names: vec![name] }.encode_to_vec();
+            let (mut gzip, mut deflate) = (vec![1_u8, 0, 0, 0, 0], vec![1_u8, 0, 0, 0, 0]);
+            // Dropping an encoder ends its output.
+            GzEncoder::new(&mut gzip, Compression::fast()).write_all(&message).unwrap();
+            ZlibEncoder::new(&mut deflate, Compression::fast()).write_all(&message).unwrap();
+            for sent in [gzip, deflate] {
+                let target = Target::of("raftkv.v1.Admin/DeleteShard").unwrap();
+                *target.kept.lock() = sent;
+                assert_eq!(target.describe().as_deref(), expected);
+            }
+        }
     }
 }
