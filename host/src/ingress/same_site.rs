@@ -13,7 +13,7 @@
 
 use std::net::IpAddr;
 
-use http::{HeaderName, HeaderValue, Request, StatusCode, Version, header};
+use http::{HeaderName, HeaderValue, Method, Request, StatusCode, Version, header};
 
 use super::{
     class::Class,
@@ -39,8 +39,7 @@ impl Hosts {
 
     /// Admits programs, and pages that come from this node.
     pub(super) fn check(&self, class: Class, head: &Request<()>) -> Result<(), Refusal> {
-        // Browsers use HTTP/2 only with TLS, and preflight cross-site requests of this type.
-        if head.version() == Version::HTTP_2 && class.is_grpc {
+        if is_call_of_program(class, head) {
             return Ok(());
         }
         let Some(message) = objection(head, self) else { return Ok(()) };
@@ -63,6 +62,16 @@ impl Hosts {
             || last_label.eq_ignore_ascii_case("localhost")
             || name.parse::<IpAddr>().is_ok()
     }
+}
+
+/// Whether it is a gRPC call that no browser has made. The version alone does not tell, since a proxy can forward
+/// a page's request as HTTP/2. But each `POST` of a page has an `Origin`.
+fn is_call_of_program(class: Class, head: &Request<()>) -> bool {
+    class.is_grpc
+        && head.version() == Version::HTTP_2
+        && head.method() == Method::POST
+        && !head.headers().contains_key(header::ORIGIN)
+        && !head.headers().contains_key(FETCH_SITE)
 }
 
 /// Why a request is refused, if it is.
@@ -113,6 +122,26 @@ mod tests {
     fn is_served(host: &str, hosts: &Hosts) -> bool {
         let request = Request::get("/status").header(header::HOST, host).body(()).unwrap();
         objection(&request, hosts).is_none()
+    }
+
+    #[test]
+    fn a_pages_request_is_checked_also_if_it_arrives_as_grpc_over_http_2() {
+        let hosts = Hosts::new("db.example:5001", &[], true);
+        let passes = |method: &str, path: &str, (name, value): (&str, &str)| {
+            let request = Request::builder()
+                .method(method)
+                .version(Version::HTTP_2)
+                .uri(format!("http://other.example{path}"))
+                .header(header::CONTENT_TYPE, "application/grpc")
+                .header(name, value);
+            let request = request.body(()).unwrap();
+            hosts.check(Class::of(&request), &request).is_ok()
+        };
+        let (put, neutral) = ("/raftkv.v1.Kv/Put", ("te", "trailers"));
+        assert!(passes("POST", put, neutral));
+        assert!(!passes("POST", put, ("origin", "http://other.example")));
+        assert!(!passes("POST", put, ("sec-fetch-site", "same-origin")));
+        assert!(!passes("GET", "/kv/key", neutral));
     }
 
     #[test]
