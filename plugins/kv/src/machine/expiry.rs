@@ -9,7 +9,8 @@
 //! - A key has at most one entry, which its pointer names ([`rows`]). The value could not name it: a put
 //!   without a TTL does not read a live value that it replaces. Such a put leaves both rows until their
 //!   deadline, or until the key is deleted or gets a TTL again.
-//! - An expired value has one expire event, from the command that removes or replaces it.
+//! - An expired value has one expire event, from the command that removes or replaces it. A put misses
+//!   that of a value from before version 0.4.0, until the census has given the key its pointer.
 //! - The [`head`] is removed with the last entry.
 //! - A wake is set for the first entry, or earlier. The host sets one after an activation or a restore.
 
@@ -77,13 +78,10 @@ impl Expiry {
 
     #[inline(never)]
     fn may_be_due(&mut self, context: &Context<'_>, key: &[u8]) -> bool {
-        let head = &self.index(context).head;
-        let (is_due, census) = (head.is_due(context.time_ms()), head.census);
+        let is_due = self.index(context).head.is_due(context.time_ms());
         self.is_none_due = !is_due;
-        // A census has not given all keys their pointers yet.
-        is_due
-            && HEADER_LEN + key.len() <= MAX_KEY_LEN
-            && (census == Census::Running || rows::pointer_may_be_due(context, key))
+        // The pointer decides during a census too: the host charges a read for the whole value.
+        is_due && HEADER_LEN + key.len() <= MAX_KEY_LEN && rows::pointer_may_be_due(context, key)
     }
 
     /// Emits the expire event of the `stored` value if it has expired, and otherwise returns it. The

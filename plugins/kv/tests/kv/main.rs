@@ -8,5 +8,6 @@ mod common;
 mod events;
 mod expiry;
 mod numbers;
+mod reads;
 mod reclaiming;
 mod store;
