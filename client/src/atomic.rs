@@ -134,9 +134,6 @@ impl Atomic {
     /// Only a write is ordered behind abandoned writes.
     pub(crate) async fn run(self, is_write: bool) -> Result<AtomicOutcome> {
         let Self { cluster, compares, operations } = self;
-        if operations.iter().any(Operation::needs_level) {
-            cluster.check_level().await?;
-        }
         let count = operations.len();
         let wire = |operation: Operation| operation.into_wire(&mut iter::empty());
         let operations = operations.into_iter().map(wire).collect();

@@ -73,7 +73,7 @@ pub(crate) async fn send(
     let deadline = Instant::now() + cluster.request_timeout;
     cluster.bind(cluster.request_timeout).await?;
     if operations.iter().any(Operation::needs_level) {
-        cluster.check_level().await?;
+        cluster.check_level(deadline).await?;
     }
     let writes = Vec::from_iter((0..operations.len()).filter(|at| !operations[*at].is_read()));
     for place in &writes {

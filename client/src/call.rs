@@ -32,7 +32,7 @@ use crate::{
     failure::{Failure, Kind, Misnumbered, is_stream_limit},
     keyspace::Selection,
     pipeline::Lost,
-    request::{Reply, Request, call_alone, is_stale, key_of, once_of, size_of},
+    request::{Reply, Request, call_alone, is_stale, key_of, needs_level, once_of, size_of},
     routing::{self, Routing},
     rpc::{Connection, Heading, is_working},
     session::Sessions,
@@ -194,6 +194,10 @@ impl Cluster {
         if !self.keyspace.is_ready() {
             // As a trait object, so that the type of each request's future stays shallow.
             self.bind(self.request_timeout).boxed().await?;
+            now = Instant::now();
+        }
+        if needs_level(&request) {
+            self.check_level(attempts.deadline).boxed().await?;
             now = Instant::now();
         }
         let is_write = once_of(&mut request).is_some();

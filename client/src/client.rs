@@ -267,9 +267,6 @@ impl RaftKVClient {
         value: impl IntoBytes,
         options: PutOptions,
     ) -> Result<Version> {
-        if options.keep_ttl {
-            self.cluster.check_level().await?;
-        }
         let key = key.into_bytes();
         let put = options.request(key, value.into_bytes(), None);
         match self.cluster.run(Request::Put(put)).await {
@@ -355,7 +352,6 @@ impl RaftKVClient {
         delta: i64,
         ttl: Duration,
     ) -> Result<i64> {
-        self.cluster.check_level().await?;
         self.add(key.into_bytes(), delta, Some(ttl_ms(ttl))).await
     }
 

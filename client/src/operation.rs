@@ -19,7 +19,7 @@ use crate::{
 pub struct PutOptions {
     expected: Option<Version>,
     ttl: Option<Duration>,
-    pub(crate) keep_ttl: bool,
+    keep_ttl: bool,
 }
 
 impl PutOptions {
@@ -83,6 +83,7 @@ pub(crate) fn ttl_ms(ttl: Duration) -> u64 {
 
 /// One operation of a batch or an atomic request.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Operation {
     /// Set a key.
     Put {
@@ -182,7 +183,7 @@ impl Operation {
         matches!(self, Self::Get { .. })
     }
 
-    /// Whether it has a field that a node of 0.3.0 would ignore.
+    /// As [`crate::request::needs_level`], for a batch, which checks before it numbers its writes.
     pub(crate) fn needs_level(&self) -> bool {
         match self {
             Self::Put { options, .. } => options.keep_ttl,

@@ -74,6 +74,20 @@ pub(crate) fn is_stale(request: &Request) -> bool {
     }
 }
 
+/// Whether a request has a field that a node of 0.3.0 would ignore.
+pub(crate) fn needs_level(request: &Request) -> bool {
+    match request {
+        Request::Put(put) => put.keep_ttl,
+        Request::Increment(increment) => increment.ttl_ms.is_some(),
+        Request::Atomic(atomic) => atomic.operations.iter().any(|one| match &one.operation {
+            Some(Wire::Put(put)) => put.keep_ttl,
+            Some(Wire::Increment(increment)) => increment.ttl_ms.is_some(),
+            _ => false,
+        }),
+        _ => false,
+    }
+}
+
 /// A write's deduplication header; `None` for a read.
 pub(crate) fn once_of(request: &mut Request) -> Option<&mut v1::Once> {
     match request {

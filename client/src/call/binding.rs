@@ -31,32 +31,45 @@ impl Cluster {
     /// The handle's keyspace. Asks the cluster unless it is known.
     pub async fn find_keyspace(self: &Arc<Self>, time: Duration) -> Result<&KeyspaceInfo> {
         self.keyspace.name().map(check_name).transpose()?;
-        let start = Instant::now();
-        if self.keyspace.bound().is_none() {
-            // Concurrent callers share this one call.
-            let _ = timeout(time / 2, self.routing.refresh(&self.pool)).await;
-        }
-        if self.keyspace.bound().is_none() {
-            self.fetch_table(time.saturating_sub(start.elapsed())).await?;
-        }
+        self.ask_unless(|cluster| cluster.keyspace.bound().is_some(), time).await?;
         self.keyspace.bound().ok_or_else(|| Error::unsupported("it has no keyspaces"))
     }
 
     /// Precedes a request with a field that a node of 0.3.0 would ignore. From level 6 on there is no such node.
-    pub async fn check_level(self: &Arc<Self>) -> Result<()> {
-        let needed = FeatureLevel::DEFAULTS.number();
-        if self.routing.level() < needed {
-            // As a trait object, so that the futures of puts stay small.
-            self.fetch_table(self.request_timeout).boxed().await?;
-        }
-        if self.routing.level() >= needed {
+    pub async fn check_level(self: &Arc<Self>, deadline: Instant) -> Result<()> {
+        let time = deadline.saturating_duration_since(Instant::now());
+        self.ask_unless(Self::has_level, time).await?;
+        if self.has_level() {
             return Ok(());
         }
+        let needed = FeatureLevel::DEFAULTS.number();
         let message = format!(
             "a put that keeps the TTL, or an increment with a TTL, requires feature level {needed}: \
              upgrade all nodes, and run `raft-kv-client cluster raise-level`"
         );
         Err(Error::Conflict { message })
+    }
+
+    fn has_level(&self) -> bool {
+        self.routing.level() >= FeatureLevel::DEFAULTS.number()
+    }
+
+    /// Asks for the routing table, unless the answer is known.
+    async fn ask_unless(
+        self: &Arc<Self>,
+        is_known: fn(&Self) -> bool,
+        time: Duration,
+    ) -> Result<()> {
+        let start = Instant::now();
+        if !is_known(self) {
+            // Concurrent callers share this one call.
+            let _ = timeout(time / 2, self.routing.refresh(&self.pool)).await;
+        }
+        if !is_known(self) {
+            // As a trait object, so that the futures of requests stay small.
+            self.fetch_table(time.saturating_sub(start.elapsed())).boxed().await?;
+        }
+        Ok(())
     }
 
     /// Unlike a refresh, this retries, and reports why there is no table.

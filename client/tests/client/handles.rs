@@ -36,6 +36,15 @@ async fn a_node_without_a_feature_level_gets_no_ttl_option_that_it_would_ignore(
 }
 
 #[tokio::test]
+async fn concurrent_first_calls_share_the_question_for_the_feature_level() {
+    let (running, client) = start(false).await;
+    running.node.set_level(6);
+    let (handle, keep) = (client.keyspace("1"), PutOptions::new().keep_ttl());
+    try_join_all((0..50).map(|key| handle.put_with(key.to_string(), "v", keep))).await.unwrap();
+    assert!(running.node.routings() < 10, "{}", running.node.routings());
+}
+
+#[tokio::test]
 async fn a_node_without_keyspaces_gets_no_request_and_is_to_be_upgraded() {
     let (running, client) = start(true).await;
     let (jobs, activation) = (client.keyspace("jobs"), Activation::new("kv", "0.1.0"));

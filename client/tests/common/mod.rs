@@ -174,6 +174,11 @@ impl Node {
         self.routing.lock().unwrap().nodes = addresses.to_vec();
     }
 
+    /// Reports this feature level. Call it after [`Node::route`].
+    pub fn set_level(&self, level: u32) {
+        self.routing.lock().unwrap().feature_level = level;
+    }
+
     /// From now on the leader is at `address`; at `None` this node leads.
     pub fn follow(&self, address: Option<&str>) {
         *self.leader.lock().unwrap() = address.map(str::to_owned);
