@@ -5,7 +5,7 @@
 
 import ts from "typescript";
 
-import { alwaysThrows, isRetry, rejectionCallback } from "./handlers.js";
+import { alwaysThrows, isAnyRetry, rejectionCallback } from "./handlers.js";
 import { type Project, fault, reached, warn } from "./project.js";
 import { isAsync, isAwait, isPromise, jumpsWithin, memberOf, runsItself, waits } from "./syntax.js";
 
@@ -64,9 +64,10 @@ export class Catches {
 
   private beginsSteps(call: ts.CallExpression, seen: Set<ts.Node>): boolean {
     const { checker, program } = this.project;
-    const isAwaited = isAwait(call.parent) || ts.isReturnStatement(call.parent) || ts.isArrowFunction(call.parent);
+    const isReturned = ts.isReturnStatement(call.parent) || ts.isArrowFunction(call.parent);
+    const isAwaited = isAwait(call.parent) || (isReturned && ts.isIdentifier(call.expression));
     if (!this.mayBePromise(checker.getTypeAtLocation(call), isAwaited)) return false;
-    if (isRetry(call) || this.isShielded(call) || WITHOUT_EFFECT.some((member) => this.calls(call, member))) return false;
+    if (isAnyRetry(call) || this.isShielded(call) || WITHOUT_EFFECT.some((member) => this.calls(call, member))) return false;
     const signature = checker.getResolvedSignature(call);
     const file = signature?.declaration?.getSourceFile();
     // The language's own functions, such as `map` and `then`, only run their arguments.
@@ -79,7 +80,8 @@ export class Catches {
     if (!ts.isExpression(code) || ts.isFunctionLike(code) || this.isShielded(code)) return false;
     const { checker } = this.project;
     const [signature] = checker.getNonNullableType(checker.getTypeAtLocation(code)).getCallSignatures();
-    return !!signature && this.mayBePromise(signature.getReturnType(), true) && this.hasSteps(signature, seen);
+    if (!signature) return false;
+    return this.mayBePromise(signature.getReturnType(), ts.isIdentifier(code)) && this.hasSteps(signature, seen);
   }
 
   /** Unknown code may have any: a step itself, a parameter, or a function of a package. */
@@ -89,7 +91,10 @@ export class Catches {
     return !seen.has(body) && this.firstStep(body, seen.add(body)) !== undefined;
   }
 
-  /** Also a list of promises. A value of an unknown type counts if the code waits for it. */
+  /**
+   * Also a list of promises. A value of an unknown type counts if the code awaits it, or returns it from a plain
+   * function, as in `return undo()`. A method, as in `return error.toString()`, mostly gives data.
+   */
   private mayBePromise(type: ts.Type, isAwaited: boolean): boolean {
     if (type.isUnion()) return type.types.some((one) => this.mayBePromise(one, isAwaited));
     if (type.flags & (ts.TypeFlags.Any | ts.TypeFlags.Unknown | ts.TypeFlags.TypeParameter)) return isAwaited;

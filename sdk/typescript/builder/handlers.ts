@@ -42,11 +42,22 @@ function rejects(value: ts.Node): boolean {
   return memberOf(value) === "then" && value.arguments.length > 0 && value.arguments.every(alwaysThrows);
 }
 
-/** A function's call of itself in its own `catch`, which is the same work again. */
+/** A function's call of itself in its own `catch` block, which is the same work again. */
 export function isRetry(node: ts.Node): boolean {
-  if (!ts.isCallExpression(node) || ts.isOptionalChain(node)) return false;
   const clause = ts.findAncestor(node, (one) => (ts.isFunctionLike(one) ? "quit" : ts.isCatchClause(one)));
-  const owner = clause && ts.findAncestor(clause, ts.isFunctionLike);
+  return callsOwner(node, clause);
+}
+
+/** The same, or such a call in a promise's callback, which keeps the callback's frame. */
+export function isAnyRetry(node: ts.Node): boolean {
+  const callback = ts.findAncestor(node, (one) => !ts.isSourceFile(one) && rejectionCallback(one.parent) === one);
+  return isRetry(node) || callsOwner(node, callback);
+}
+
+/** Whether a node calls the function that has a handler. */
+function callsOwner(node: ts.Node, handler: ts.Node | undefined): boolean {
+  if (!ts.isCallExpression(node) || ts.isOptionalChain(node)) return false;
+  const owner = handler && ts.findAncestor(handler.parent, ts.isFunctionLike);
   const name = owner && (owner.name ?? (ts.isVariableDeclaration(owner.parent) ? owner.parent.name : undefined));
   if (!owner || !name) return false;
   const receivers = ts.isClassLike(owner.parent) ? ["this.", `${owner.parent.name?.text ?? "this"}.`] : [""];

@@ -104,6 +104,7 @@ const MISTAKES: &[(&str, &str)] = &[
     ),
     ("static async v(wf: Workflow) { await Cart.u(wf).catch(() => 1); }", SWALLOWS),
     ("static async w(wf: Workflow) { await wf.sleep(1).then(() => 1, () => 2); }", SWALLOWS),
+    ("static async w1(wf: Workflow) { await wf.sleep(1).catch((e) => e.toString()); }", SWALLOWS),
 ];
 
 const UNDECIDED: &str = "error: this step is in a `catch` that may end without `throw`";
@@ -118,6 +119,8 @@ const CATCHES: &[&str] = &[
     "try { await pay(); } catch { await Promise.all([1, 2].map(pay)); }",
     "try { await pay(); } catch { for (const undo of [pay]) await undo(); }",
     "const run = async (undo: () => unknown) => { try { await pay(); } catch { await undo(); } };",
+    "const run = (undo: () => unknown) => pay().catch(() => undo());",
+    "const run = (it: { undo(): unknown }) => pay().catch(async () => { await it.undo(); });",
     "wf.onSignal('go', async () => { try { await pay(); } catch { await pay(); } });",
     "await pay().catch(pay);",
     "await pay().then(undefined, () => wf.sleep(1).then(pay));",

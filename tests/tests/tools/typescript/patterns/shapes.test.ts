@@ -22,6 +22,7 @@ for (const [shape, sent, end] of [
   ["workers", "hold release release release release", "cancelled"],
   ["generator", "hold release", "cancelled"],
   ["recursion", "hold", "cancelled"],
+  ["recursingCallback", "refused hold", "cleanup_interrupted"],
   ["backOff", "hold", "cleanup_interrupted"],
   ["undoing", "refused hold release", "http_error"],
   ["handled", "hold release", "cancelled"],

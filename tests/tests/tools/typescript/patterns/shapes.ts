@@ -21,6 +21,12 @@ async function again(wf: Workflow, tries: number): Promise<unknown> {
   }
 }
 
+function againInCallback(wf: Workflow, path: string): Promise<unknown> {
+  return post(wf, path)
+    .then(() => post(wf, "send"))
+    .catch((error: unknown) => (error instanceof StepRefused ? againInCallback(wf, "hold") : Promise.reject(error)));
+}
+
 /** Begins the next task in a `finally` of the one before. */
 function oneAtATime(): (task: () => Promise<unknown>) => Promise<unknown> {
   const queue: (() => void)[] = [];
@@ -80,6 +86,7 @@ const SHAPES = {
     for await (const page of pages()) void page;
   },
   recursion: (wf: Workflow) => again(wf, 3),
+  recursingCallback: (wf: Workflow) => againInCallback(wf, "refused"),
   async backOff(wf: Workflow) {
     await item(wf, 0);
     for (let round = 0; ; round++) {

@@ -242,6 +242,12 @@ export default class Job {
       if (paid) throw new Invalid("failed");
       else throw error;
     }
+    try {
+      await api.post("/");
+    } catch (error) {
+      if (error instanceof StepRefused) return error.response?.json();
+      throw error;
+    }
     const pause = (round: number): Promise<void> => wf.sleep(2 ** round);
     const undo = (): Promise<unknown> => wf.shield(() => api.delete("/"));
     for (let round = 0; round < 3; round++) {
