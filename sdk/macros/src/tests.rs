@@ -66,6 +66,7 @@ fn a_step_that_may_be_a_fallback_or_clean_up_is_refused() {
             "impl Show {{
                 #[workflow] async fn f(wf: Workflow) {{ {code} }}
                 async fn pause(wf: Workflow) {{ wf.sleep(t).await; }}
+                async fn undo(wf: Workflow) {{ wf.shield(undo).await; }}
                 async fn pay(wf: Workflow) {{ wf.http(a).post(p, b).await; }}
             }}"
         );
@@ -83,6 +84,19 @@ fn a_step_that_may_be_a_fallback_or_clean_up_is_refused() {
         check(expand(code).unwrap_err(), code, "cannot tell whether to stop it");
     }
     for code in [
+        "if a.is_err() { wf.sleep(t).await?; wf.shield(undo).await?; }",
+        "if a.is_err() { if b { Self::pause(wf).await; } Self::undo(wf).await; }",
+        "if a.is_err() { match wf.signal(s).await? { 1 => {} _ => wf.shield(undo).await } }",
+        "if a.is_err() { wf.sleep(t).await?; wf.ignore_cancel(); Self::pay(wf).await; }",
+    ] {
+        check(expand(code).unwrap_err(), code, "this shield follows a wait");
+    }
+    for code in [
+        "if a.is_err() { wf.shield(async || Self::pause(wf).await).await; Self::undo(wf).await; }",
+        "if a.is_err() { Self::undo(wf).await; wf.sleep(t).await?; } if b.is_err() { wf.shield(undo).await; }",
+        "if a.is_err() { if b { wf.sleep(t).await?; continue; } wf.shield(undo).await; }",
+        "if a.is_err() { if b { wf.sleep(t).await?; } else { wf.shield(undo).await; } }",
+        "if a.is_err() { match b { 1 => wf.sleep(t).await?, _ => wf.shield(undo).await } }",
         "if let Err(e) = a { undo.await?; if b { return Err(c); } Err(e)?; }",
         "if let Err(e) = a { if undo.await.is_err() { undo.await; } return Err(e); }",
         "if a.is_err() { wf.shield(async || Self::pay(wf).await).await; }",

@@ -1,18 +1,22 @@
 /**
- * Finds a step in a `catch` that may be a fallback or clean-up, a `catch` that keeps a cancellation from ending its
- * code, and clean-up that nothing waits for.
+ * Finds a step in a `catch` that may be a fallback or clean-up, a shield there that a cancellation would skip, a `catch`
+ * that keeps a cancellation from ending its code, and clean-up that nothing waits for.
  */
 
 import ts from "typescript";
 
 import { alwaysThrows, isAnyRetry, rejectionCallback } from "./handlers.js";
-import { type Project, fault, reached, warn } from "./project.js";
-import { isAsync, isAwait, isPromise, jumpsWithin, memberOf, runsItself, waits } from "./syntax.js";
+import { type Project, fault, isCode, reached, warn } from "./project.js";
+import { following, isAsync, isAwait, isPromise, jumpsWithin, memberOf, runsItself, waits } from "./syntax.js";
 
 const UNDECIDED =
   "this step is in a `catch` that may end without `throw`, so a cancellation cannot tell whether to stop it: " +
   "if it is clean-up, such as a refund, write `wf.shield(() => …)` around it, " +
   "and if it is further work, such as a fallback, move it after the `catch`";
+
+const SKIPS =
+  "a cancellation would reject this wait, and skip the shield after it, since its `catch` may end without `throw`: " +
+  "put both into one `wf.shield(async () => …)`, or wait after the shield";
 
 const SWALLOWS =
   "this `catch` also takes a cancellation, and the code then goes on although its steps are rejected: " +
@@ -54,6 +58,26 @@ export class Catches {
     const seen = new Set<ts.Node>();
     const step = this.namesSteps(handler, seen) ? handler : this.firstStep(handler, seen);
     if (step) fault(step, UNDECIDED);
+    this.checkOrder(handler);
+  }
+
+  /** Refuses a wait before a shield, also where either is in a helper function. */
+  private checkOrder(handler: ts.Node): void {
+    const { project } = this;
+    const runs = (target: ts.Node, name: ts.Node): boolean =>
+      isCode(target, name) && !this.isShielded(name) && !isAnyRetry(ts.findAncestor(name, ts.isCallExpression) ?? name);
+    // A variable may hold a wait that began earlier.
+    const awaits = (target: ts.Node, name: ts.Node): boolean =>
+      runs(target, name) || (isPromise(project.checker.getTypeAtLocation(name)) && !this.isShielded(name));
+    const has = (nodes: ts.Node[], members: string[]): boolean =>
+      nodes.some((node) => members.some((member) => this.calls(node, member)) && !this.isShielded(node.parent));
+    const skips = (node: ts.Node): boolean =>
+      (ts.isAwaitExpression(node) || (ts.isPropertyAccessExpression(node) && node.name.text === "then")) &&
+      !this.isShielded(node) &&
+      has(reached(project, following(node, handler), runs), ["shield", "ignoreCancel"]) &&
+      has(reached(project, [node], awaits), WITHOUT_EFFECT);
+    const wait = reached(project, [handler], runs).find(skips);
+    if (wait) fault(wait, SKIPS);
   }
 
   /** The first place in some code that may begin a call, a request or a child, and that is no clean-up. */

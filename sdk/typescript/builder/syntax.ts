@@ -36,6 +36,24 @@ export function jumpsWithin(jump: ts.BreakOrContinueStatement, code: ts.Node): b
   return (ts.findAncestor(jump, isTarget)?.pos ?? -1) >= code.pos;
 }
 
+/** The code after a node in its function and in `root`, without the other branches of a choice, and up to a jump. */
+export function following(node: ts.Node, root: ts.Node): ts.Node[] {
+  const last = (ts.isBlock(node) || ts.isCaseClause(node) ? node.statements.at(-1) : undefined) ?? node;
+  const leaves = ts.isBreakOrContinueStatement(last)
+    ? !jumpsWithin(last, root)
+    : ts.isReturnStatement(last) || ts.isThrowStatement(last);
+  if (leaves || node === root || ts.isFunctionLike(node) || ts.isSourceFile(node)) return [];
+  const { parent } = node;
+  const isBranch =
+    (ts.isIfStatement(parent) && parent.expression !== node) ||
+    (ts.isConditionalExpression(parent) && parent.condition !== node) ||
+    ts.isCaseBlock(parent) ||
+    ts.isTryStatement(parent);
+  const later: ts.Node[] = [];
+  if (!isBranch) parent.forEachChild((one) => void (one.pos >= node.end && later.push(one)));
+  return [...later, ...following(parent, root)];
+}
+
 /** Whether a block waits for what it begins, or leaves that to its caller. Only such a block is clean-up. */
 export function waits(block: ts.Node): boolean {
   const mayBePromise = (node: ts.Node): boolean => ts.isIdentifier(node) || runsItself(node).some(ts.isCallExpression);

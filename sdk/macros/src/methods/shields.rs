@@ -1,6 +1,6 @@
 //! Shields the blocks that handle an error and pass one on, so that a cancellation cannot cut a compensation short.
 //! The `async` code around each becomes a branch, which keeps that shield from all other code. A block that may go on
-//! is refused if it awaits a step that could be a compensation as well as a fallback.
+//! is refused if it awaits a step that could be a compensation as well as a fallback, or a wait before a shield.
 
 use std::collections::BTreeMap;
 
@@ -8,19 +8,21 @@ use proc_macro2::{TokenStream as Tokens, TokenTree};
 use quote::{ToTokens, quote};
 use syn::visit_mut::{self, VisitMut};
 use syn::{
-    Arm, Block, Expr, ExprAwait, ExprIf, ExprMethodCall, ImplItem, ItemImpl, Local, ReturnType,
-    Stmt, parse_quote,
+    Arm, Block, Expr, ExprAwait, ExprIf, ExprMatch, ExprMethodCall, ImplItem, ItemImpl, Local,
+    ReturnType, Stmt, parse_quote,
 };
 
 use crate::{private, refuse};
 
-/// These methods of `wf` have no effect, or say themselves that they are clean-up.
-const DECIDED: [&str; 7] =
-    ["sleep", "sleep_until", "signal", "signal_within", "question", "restart", "shield"];
+/// These methods of `wf` have no effect.
+const WAITS: [&str; 6] = ["sleep", "sleep_until", "signal", "signal_within", "question", "restart"];
 const UNDECIDED: &str = "this step is in code that handles an error and may go on, so a \
     cancellation cannot tell whether to stop it: if it is clean-up, such as a refund, write \
     `wf.shield(async || …).await` around it, and if it is further work, such as a fallback, move it \
     after that code";
+const SKIPPED: &str = "this shield follows a wait in code that handles an error and may go on, so \
+    a cancellation would reject the wait, and could skip the shield: put both into one \
+    `wf.shield(async || …).await`, or wait after the shield";
 
 pub(super) fn add(block: &mut ItemImpl) -> syn::Result<()> {
     let functions = Vec::from_iter(block.items.iter_mut().filter_map(|item| match item {
@@ -35,7 +37,7 @@ pub(super) fn add(block: &mut ItemImpl) -> syn::Result<()> {
             function.block = branch(&quote!(move), &function.sig.output, &quote!(#(#body)*));
         }
     }
-    shields.undecided.map_or(Ok(()), |step| refuse(step, UNDECIDED))
+    shields.refusal.map_or(Ok(()), |(step, message)| refuse(step, message))
 }
 
 fn mentions(code: &impl ToTokens, words: &[&str]) -> bool {
@@ -129,8 +131,10 @@ struct Shields {
     place: Place,
     /// Whether the innermost `async` code has a guard, or calls `wf.shield`.
     has_guard: bool,
-    /// The first step that may be clean-up or a fallback.
-    undecided: Option<Tokens>,
+    /// Whether a path through the handler to this point has a wait without a shield.
+    has_waited: bool,
+    /// The first step that is refused, and the message.
+    refusal: Option<(Tokens, &'static str)>,
 }
 
 impl Shields {
@@ -145,6 +149,11 @@ impl Shields {
         self.place = outer.max(place);
         visit(self);
         self.place = outer;
+        self.has_waited &= outer != Place::Work;
+    }
+
+    fn reject(&mut self, step: &impl ToTokens, message: &'static str) {
+        self.refusal.get_or_insert_with(|| (step.to_token_stream(), message));
     }
 
     /// Visits a block that handles an error.
@@ -172,34 +181,41 @@ impl Shields {
         }
     }
 
-    /// Whether a future surely begins no call, request or child outside a shield.
-    fn is_decided(&self, future: &Expr) -> bool {
+    /// Why a handler may not await a future at this point. It notes the future's waits.
+    fn objection(&mut self, future: &Expr) -> Option<&'static str> {
         match future {
             // Its own `await`s are visited.
-            Expr::Async(_) => true,
-            Expr::MethodCall(call) => {
-                matches!(*call.receiver, Expr::Path(_) | Expr::Field(_))
-                    && DECIDED.iter().any(|name| call.method == name)
+            Expr::Async(_) => None,
+            Expr::MethodCall(call) if matches!(*call.receiver, Expr::Path(_) | Expr::Field(_)) => {
+                if call.method == "shield" {
+                    return self.has_waited.then_some(SKIPPED);
+                }
+                self.has_waited = true;
+                WAITS.iter().all(|name| call.method != name).then_some(UNDECIDED)
             }
             Expr::Call(call) => {
-                let Expr::Path(callee) = &*call.func else { return false };
+                let Expr::Path(callee) = &*call.func else { return Some(UNDECIDED) };
                 let names = callee.path.segments.iter().map(|it| it.ident.to_string());
                 match &Vec::from_iter(names)[..] {
-                    [owner, name] if owner == "Self" => self.has_decided_body(name),
-                    [.., name] if name == "race" => call.args.iter().all(|it| self.is_decided(it)),
-                    _ => false,
+                    [owner, name] if owner == "Self" => self.objection_to_helper(name),
+                    [.., name] if name == "race" => {
+                        call.args.iter().find_map(|it| self.objection(it))
+                    }
+                    _ => Some(UNDECIDED),
                 }
             }
-            _ => false,
+            _ => Some(UNDECIDED),
         }
     }
 
-    fn has_decided_body(&self, helper: &str) -> bool {
+    fn objection_to_helper(&mut self, helper: &str) -> Option<&'static str> {
         let mut helpers = self.helpers.clone();
-        let Some(mut body) = helpers.remove(helper) else { return false };
-        let mut search = Self { helpers, place: Place::Handler, ..Self::default() };
+        let Some(mut body) = helpers.remove(helper) else { return Some(UNDECIDED) };
+        let has_waited = self.has_waited;
+        let mut search = Self { helpers, place: Place::Handler, has_waited, ..Self::default() };
         search.visit_block_mut(&mut body);
-        search.undecided.is_none()
+        self.has_waited = search.has_waited;
+        search.refusal.map(|(_, message)| message)
     }
 }
 
@@ -240,16 +256,16 @@ impl VisitMut for Shields {
 
     fn visit_expr_await_mut(&mut self, wait: &mut ExprAwait) {
         // The `or_else` of a future gets no guard.
-        let is_undecided = match (self.place, &*wait.base) {
-            (Place::CleanUp, _) => false,
+        let objection = match (self.place, &*wait.base) {
+            (Place::CleanUp, _) => None,
             (_, Expr::MethodCall(call)) if call.method == "or_else" => {
-                !mentions(&call.args, &["shield"])
+                (!mentions(&call.args, &["shield"])).then_some(UNDECIDED)
             }
-            (Place::Handler, future) => !self.is_decided(future),
-            (Place::Work, _) => false,
+            (Place::Handler, future) => self.objection(future),
+            (Place::Work, _) => None,
         };
-        if is_undecided && self.undecided.is_none() {
-            self.undecided = Some(wait.to_token_stream());
+        if let Some(message) = objection {
+            self.reject(&*wait, message);
         }
         visit_mut::visit_expr_await_mut(self, wait);
     }
@@ -260,16 +276,34 @@ impl VisitMut for Shields {
     }
 
     fn visit_block_mut(&mut self, block: &mut Block) {
-        let outer = self.place;
+        let (outer, had_waited) = (self.place, self.has_waited);
         for statement in &mut block.stmts {
             self.visit_stmt_mut(statement);
             if let Stmt::Expr(Expr::MethodCall(call), _) = statement
                 && call.method == "ignore_cancel"
             {
+                if self.place == Place::Handler && self.has_waited {
+                    self.reject(&*call, SKIPPED);
+                }
                 self.place = Place::CleanUp;
             }
         }
         self.place = outer;
+        if let Some(Stmt::Expr(Expr::Break(_) | Expr::Continue(_) | Expr::Return(_), _)) =
+            block.stmts.last()
+        {
+            self.has_waited = had_waited;
+        }
+    }
+
+    fn visit_expr_match_mut(&mut self, choice: &mut ExprMatch) {
+        self.visit_expr_mut(&mut choice.expr);
+        let (had_waited, mut has_waited) = (self.has_waited, false);
+        for arm in &mut choice.arms {
+            self.visit_arm_mut(arm);
+            has_waited |= std::mem::replace(&mut self.has_waited, had_waited);
+        }
+        self.has_waited = has_waited;
     }
 
     fn visit_arm_mut(&mut self, arm: &mut Arm) {
@@ -282,16 +316,18 @@ impl VisitMut for Shields {
 
     fn visit_expr_if_mut(&mut self, branches: &mut ExprIf) {
         self.visit_expr_mut(&mut branches.cond);
-        let tested = tests_for_error(&branches.cond);
+        let (tested, had_waited) = (tests_for_error(&branches.cond), self.has_waited);
         match tested {
             Some(true) => self.guard(&mut branches.then_branch),
             _ => self.visit_block_mut(&mut branches.then_branch),
         }
+        let has_waited = std::mem::replace(&mut self.has_waited, had_waited);
         match (tested, &mut branches.else_branch) {
             (Some(false), Some((_, otherwise))) => self.shield(otherwise),
             (_, Some((_, otherwise))) => self.visit_expr_mut(otherwise),
             (_, None) => {}
         }
+        self.has_waited |= has_waited;
     }
 
     fn visit_local_mut(&mut self, local: &mut Local) {

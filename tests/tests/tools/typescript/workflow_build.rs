@@ -126,6 +126,17 @@ const CATCHES: &[&str] = &[
     "await pay().then(undefined, () => wf.sleep(1).then(pay));",
 ];
 
+const SKIPS: &str = "error: a cancellation would reject this wait, and skip the shield after it";
+const LATE_SHIELDS: &[&str] = &[
+    "try { await pay(); } catch (e) { if (!(e instanceof Cancelled)) throw e; await wf.sleep(1); await wf.shield(pay); }",
+    "try { await pay(); } catch { if (await wf.until(() => true)) await wf.shield(pay); }",
+    "try { await pay(); } catch { if (wf.key) await wf.sleep(1); wf.ignoreCancel(); await pay(); }",
+    "const undo = () => wf.shield(pay); try { await pay(); } catch { await decision(wf); await undo(); }",
+    "const pause = wf.sleep(1); try { await pay(); } catch { await pause; await wf.shield(pay); }",
+    "const undo = async () => { await wf.sleep(1); await wf.shield(pay); }; await pay().catch(undo);",
+    "await pay().catch(() => wf.sleep(1).then(() => wf.shield(pay)));",
+];
+
 /// The errors and warnings of a build, and whether it has passed.
 fn build(project: &Project) -> (Vec<String>, bool) {
     let output = project.tool("build").output().unwrap();
@@ -167,11 +178,13 @@ fn the_build_names_code_that_would_lose_a_signal_or_a_cancellation() {
     project.assert_mistakes(HEAD, RACES);
     project.assert_mistakes(HEAD, &[&RACES[..1], MISTAKES].concat());
 
-    let workflows = Vec::from_iter(CATCHES.iter().enumerate().map(|(number, code)| {
+    let late = LATE_SHIELDS.iter().map(|code| (code, SKIPS));
+    let catches = CATCHES.iter().map(|code| (code, UNDECIDED)).chain(late);
+    let workflows = Vec::from_iter(catches.enumerate().map(|(number, (code, error))| {
         let pay = "const pay = async () => { await wf.http('a').post('/'); };";
-        format!("static async c{number}(wf: Workflow) {{ {pay} {code} }}")
+        (format!("static async c{number}(wf: Workflow) {{ {pay} {code} }}"), error)
     }));
-    let cases = Vec::from_iter(workflows.iter().map(|source| (source.as_str(), UNDECIDED)));
+    let cases = Vec::from_iter(workflows.iter().map(|(source, error)| (source.as_str(), *error)));
     project.assert_mistakes(HEAD, &cases);
 }
 

@@ -256,7 +256,12 @@ export default class Job {
         break;
       } catch (error) {
         if (!(error instanceof StepRefused)) throw error;
-        await undo();
+        if (round === 0) {
+          await pause(round);
+          continue;
+        }
+        if (paid) await pause(round);
+        else await undo();
         await Promise.race([pause(round), wf.signal("leave")]);
       }
     }
