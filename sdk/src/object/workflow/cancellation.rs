@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::decision::{Decision, End};
 use super::entry::Ending;
-use super::journal::{self, CANCELLED, INTERRUPTED, Problem, Resend};
+use super::journal::{self, CANCELLED, INTERRUPTED, MESSAGE_BYTES, Problem, Resend};
 use super::replay::{Replay, try_with, with};
 
 /// In a *round*, the function sees a step rejected that it began after the round before. After this many, the run
@@ -162,6 +162,7 @@ impl Replay {
     }
 
     /// Says in the decision whether the function's end is that of a cancelled run, and with which error.
+    /// A run that fails with another error keeps it, and its message tells of clean-up that was cut short.
     pub(super) fn judge_cancelled(&self, decision: &mut Decision) {
         let state = &self.cancellation;
         (decision.rounds, decision.restarted_at) = (self.rounds(), state.restarted_at);
@@ -184,6 +185,15 @@ impl Replay {
             None => (CANCELLED, message.to_owned()),
         };
         decision.cancelled = is_cancelled.then(|| Problem { name: name.to_owned(), message });
+        if let (Some(End::Failed { message, .. }), Some(how)) =
+            (&mut decision.end, &state.interruption)
+            && !is_cancelled
+            && self.is_cancelled()
+        {
+            let note = format!("; the run was also cancelled, and {how}");
+            message.truncate(message.floor_char_boundary(MESSAGE_BYTES - note.len()));
+            message.push_str(&note);
+        }
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) const MAX_STEPS: usize = 50_000;
 pub(super) const MAX_RUN_BYTES: usize = 128 << 20;
 /// Of a run's arguments, its result, or a signal's value.
 pub(super) const MAX_VALUE_BYTES: usize = 256 * 1024;
-const MESSAGE_BYTES: usize = 1024;
+pub(super) const MESSAGE_BYTES: usize = 1024;
 pub(super) const CANCELLED: &str = "cancelled";
 /// The error of a cancelled run that has not finished its clean-up.
 pub(super) const INTERRUPTED: &str = "cleanup_interrupted";

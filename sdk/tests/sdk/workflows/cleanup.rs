@@ -65,6 +65,12 @@ impl Crew {
                     assert!(post(wf, "work").await.is_err());
                 }
             }
+            "failing" => {
+                if wf.sleep(days(1)).await.is_err() {
+                    _ = wf.sleep(hours(1)).await;
+                }
+                return Err(Error::new(Conflict, "é".repeat(1000)));
+            }
             "retrying" => {
                 while post(wf, "refused").await.is_err() {
                     if post(wf, "refused").await.is_err() {
@@ -168,6 +174,18 @@ fn only_clean_up_goes_on_after_two_cancellations() -> Result {
         }
         assert_eq!(stage.end(), expected, "{shape}");
     }
+    Ok(())
+}
+
+#[test]
+fn a_run_that_fails_tells_of_its_rejected_clean_up() -> Result {
+    let mut stage = Stage::begin("failing");
+    stage.crews.of::<Crew>().cancel("c", "run", false)?;
+    stage.crews.deliver()?;
+    assert_eq!(stage.end(), json!(["failed", "conflict", null, ""]));
+    let run = stage.crews.of::<Crew>().run("c", "run").unwrap();
+    let message = run["error"]["message"].as_str().unwrap();
+    assert!(message.contains("é; the run was also cancelled, and step 2, in a block"), "{message}");
     Ok(())
 }
 
