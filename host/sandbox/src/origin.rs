@@ -17,7 +17,7 @@ use super::state::Job;
 
 /// Limits for an empty batch that becomes part of an image. A module could notice such batches, so these are
 /// the same in all releases.
-const WARM_UP: Limits =
+pub(super) const WARM_UP: Limits =
     Limits { fuel_per_command: 100_000, memory_bytes: 2 << 20, fresh_instances: false };
 /// The same for an interpreter, whose calls touch pages all over its heap: each would be a fault.
 const WARM_UP_OF_INTERPRETER: Limits = Limits { memory_bytes: 8 << 20, ..WARM_UP };

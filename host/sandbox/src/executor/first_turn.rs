@@ -12,13 +12,18 @@ use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
 use super::{Budget, Executor, Start};
+use crate::origin::WARM_UP;
 use crate::state::{Call, Entry, Job};
 use crate::storage::Detached;
 use crate::subject::InlineRun;
-use crate::{HostError, PluginModule, Seed};
+use crate::trap_clock::TrapClock;
+use crate::{HostError, Limits, PluginModule, Seed};
 
 /// The record of `origin` up to the token's length: a callback with the outcome 1 and the code 0.
 const CALLBACK: [u8; 6] = [3, 1, 0, 0, 0, 0];
+/// A command's fuel is divided by this for the turn, since each start wastes all of that if the turn needs more. By
+/// default the turn has as much as 300 calls of a counter in TypeScript. Replicas must agree on it.
+const FUEL_DIVISOR: u64 = 10;
 
 /// How far the first turn of a job's next call has got.
 #[derive(Default)]
@@ -43,6 +48,16 @@ pub(crate) struct Starter {
     pub(crate) emitted_bytes: usize,
 }
 
+impl Budget {
+    fn of_first_turn(&self) -> Budget {
+        let fuel = self.limits.fuel_per_command;
+        // With less, the command's image could not stand for a new instance.
+        let least = fuel.min(WARM_UP.fuel_per_command);
+        let limits = Limits { fuel_per_command: least.max(fuel / FUEL_DIVISOR), ..self.limits };
+        Budget { clock: Some(TrapClock::start()), ..Budget::full(&limits) }
+    }
+}
+
 impl Executor {
     /// Runs the next command with the offer of a first turn. False if it has to run again without.
     pub(super) fn run_with_turn(
@@ -56,7 +71,9 @@ impl Executor {
             job.first_turn = FirstTurn::Offered;
             self.run_next(module, start, budget, job)?;
             match mem::take(&mut job.first_turn) {
-                FirstTurn::Due(starter) => self.take_first_turn(module, budget, job, *starter),
+                FirstTurn::Due(starter) => {
+                    self.take_first_turn(module, start, budget.of_first_turn(), job, *starter)
+                }
                 _ => Ok(true),
             }
         };
@@ -67,7 +84,8 @@ impl Executor {
     fn take_first_turn(
         &mut self,
         module: &PluginModule,
-        budget: &mut Budget,
+        start: Start<'_>,
+        mut budget: Budget,
         job: &mut Job,
         Starter { token, response, held_bytes, emitted_bytes }: Starter,
     ) -> Result<bool, HostError> {
@@ -87,7 +105,8 @@ impl Executor {
         // Without a hop its messages are new work, for which an outbox can be full.
         turn.origin = Some((origin.into(), 0));
         (turn.traces, turn.first_turn) = (vec![(0, job.trace())], FirstTurn::Joining);
-        self.run(module, budget, &mut turn)?;
+        turn.fuel_limit = job.fuel_limit;
+        self.run_next(module, start, &mut budget, &mut turn)?;
         job.storage = turn.storage;
         if matches!(turn.first_turn, FirstTurn::Joining) {
             // It has failed before it took its call.

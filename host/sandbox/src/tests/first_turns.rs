@@ -1,7 +1,9 @@
 //! A run's first turn within the command that starts it.
 
 use super::support::*;
-use crate::{Call, Executor, MemoryStorage, PluginEngine, PluginModule, PluginResult, Reuse};
+use crate::{
+    Call, Executor, Limits, MemoryStorage, PluginEngine, PluginModule, PluginResult, Reuse,
+};
 
 const FIELDS: &str = r#"
   (import "raftkv_v1" "send_for"
@@ -37,6 +39,11 @@ const BODY: &str = "
 
 const PAYLOADS: [&str; 5] = ["b", "w", "f", "e", "x"];
 
+fn compiled(engine: &PluginEngine, manifest: &str) -> PluginModule {
+    let text = format!("(module {manifest} {IMPORTS} {})", pulling(FIELDS, BODY));
+    PluginModule::compile(engine, &wat::parse_str(text).unwrap()).unwrap()
+}
+
 /// The results, the rows' values in the order of their keys, and the number of log lines.
 fn play(
     manifest: &str,
@@ -44,8 +51,7 @@ fn play(
     at_once: usize,
 ) -> (Vec<PluginResult>, Vec<u8>, usize) {
     let engine = PluginEngine::new(1).unwrap();
-    let text = format!("(module {manifest} {IMPORTS} {})", pulling(FIELDS, BODY));
-    let module = PluginModule::compile(&engine, &wat::parse_str(text).unwrap()).unwrap();
+    let module = compiled(&engine, manifest);
     let mut executor = Executor::new(&engine, Reuse::Keep).unwrap();
     let (mut storage, mut results, mut topics) = (MemoryStorage::default(), Vec::new(), Vec::new());
     for batch in PAYLOADS.chunks(at_once) {
@@ -66,6 +72,23 @@ fn a_first_turn_joins_its_command_or_leaves_no_trace_in_any_batching() {
     let results = Vec::from_iter([3, 6, 3, 3, 6].map(|status| ok(&[status])));
     for at_once in 1..=PAYLOADS.len() {
         assert_eq!(play(MANIFEST, true, at_once), (results.clone(), b"mmmtt".to_vec(), 7));
+    }
+}
+
+#[test]
+fn an_endless_first_turn_costs_a_tenth_of_the_fuel_on_any_instance() {
+    let engine = PluginEngine::new(1).unwrap();
+    let module = compiled(&engine, MANIFEST);
+    let mut executor = Executor::new(&engine, Reuse::Keep).unwrap();
+    for (fuel_per_command, expected) in [(5_000_000, 500_000), (500_000, 100_000), (50_000, 50_000)]
+    {
+        for fresh_instances in [false, true] {
+            let limits = Limits { fuel_per_command, fresh_instances, ..limits() };
+            let start = Call { may_take_turn: true, ..call("e") };
+            let storage = Box::new(MemoryStorage::default());
+            let (outcome, cost) = executor.apply_one(&module, &limits, start, storage).unwrap();
+            assert_eq!((outcome.results, cost), (vec![ok(&[3])], expected));
+        }
     }
 }
 
