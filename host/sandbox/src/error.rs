@@ -253,6 +253,9 @@ pub(super) enum Stop {
     /// The command's fault; recorded as such.
     #[error("{0}")]
     Plugin(PluginFailure),
+    /// The same, but in an instruction that grows memory or a table, which is no call.
+    #[error("{0}")]
+    Growth(PluginFailure),
     /// The node's fault.
     #[error("{0}")]
     Host(HostError),

@@ -231,6 +231,7 @@ impl Instance {
             return Ok(Visit::Returned);
         }
         let left = self.store.get_fuel().unwrap_or(0);
+        let is_stored = outcome.as_ref().is_err_and(has_stored_fuel);
         let outcome = outcome.map_err(|error| self.blame(error));
         let state = self.store.data_mut();
         if state.phase == Phase::Running {
@@ -240,9 +241,7 @@ impl Instance {
             state.end().map_err(HostError::Storage)?;
             return Ok(Visit::Returned);
         };
-        let is_out_of_fuel =
-            matches!(&ended, Ended::Plugin(failure) if failure.kind == FailureKind::OutOfFuel);
-        state.job.has_lost_fuel = !is_out_of_fuel || state.phase != Phase::Running;
+        state.job.has_lost_fuel = !is_stored || state.phase != Phase::Running;
         match ended {
             Ended::Host(error) => Err(error),
             Ended::Plugin(_) if state.phase == Phase::Over => Ok(Visit::TrappedAfterTheEnd),
@@ -254,11 +253,21 @@ impl Instance {
     }
 }
 
+/// Whether compiled code has stored its fuel before this error. It does so at a host call, and at the
+/// `unreachable` of a panic or a recursion guard.
+fn has_stored_fuel(error: &wasmtime::Error) -> bool {
+    matches!(error.downcast_ref::<Stop>(), Some(Stop::Plugin(_)))
+        || matches!(
+            error.downcast_ref::<Trap>(),
+            Some(Trap::UnreachableCodeReached | Trap::OutOfFuel)
+        )
+}
+
 /// Attributes an error to the plugin or the host. Trap messages are our own, because they are
 /// replicated and wasmtime's may change between versions.
 fn classify(error: wasmtime::Error, fuel_per_command: u64) -> Ended {
     let error = match error.downcast::<Stop>() {
-        Ok(Stop::Plugin(failure)) => return Ended::Plugin(failure),
+        Ok(Stop::Plugin(failure) | Stop::Growth(failure)) => return Ended::Plugin(failure),
         Ok(Stop::Host(error)) => return Ended::Host(error),
         Err(error) => error,
     };

@@ -606,7 +606,8 @@ impl MemoryLimiter {
             return Ok(true);
         }
         let message = format!("{what} was to grow to {desired}, its limit is {limit}");
-        Err(Stop::plugin(FailureKind::MemoryLimit, message))
+        let failure = PluginFailure::of(FailureKind::MemoryLimit, message);
+        Err(wasmtime::Error::new(Stop::Growth(failure)))
     }
 
     fn refused(what: &'static str, source: wasmtime::Error) -> wasmtime::Error {

@@ -99,8 +99,9 @@ fn ample() -> Limits {
 
 #[test]
 fn the_time_before_a_trap_counts_as_fuel_but_not_for_the_entry() {
-    let fields = pulling(FIELDS, &format!("(if (local.get $n) (then {LONG_WORK} {DIVISION}))"));
-    for module in [clean_module(&fields), module(&fields)] {
+    let [dividing, growing] = [DIVISION, "(drop (memory.grow (i32.const 1000)))"]
+        .map(|trap| pulling(FIELDS, &format!("(if (local.get $n) (then {LONG_WORK} {trap}))")));
+    for module in [clean_module(&dividing), module(&dividing), clean_module(&growing)] {
         let calls = vec![call(""), Call { is_wake: true, ..call("w") }];
         let storage = Box::new(TestStorage::default());
         let (outcome, cost) =
@@ -108,6 +109,25 @@ fn the_time_before_a_trap_counts_as_fuel_but_not_for_the_entry() {
         assert!(outcome.wake_fuel > LEAST_FUEL, "{}", outcome.wake_fuel);
         assert!(outcome.fuel - outcome.trap_fuel < 1_000);
         assert_eq!(cost, AT_THE_CALL);
+    }
+}
+
+#[test]
+fn no_time_counts_for_a_command_that_panics_or_makes_a_bad_call() {
+    for code in [
+        "unreachable",
+        "(call $abort (i32.const 0) (i32.const 0))",
+        "(call $scan_close (i32.const 3))",
+        "(drop (call $deep (i32.const 1000000)))",
+    ] {
+        let fields = pulling(FIELDS, &format!("{WORK} {code}"));
+        for module in [clean_module(&fields), module(&fields)] {
+            let storage = Box::new(TestStorage::default());
+            let (outcome, _) = executor().apply_one(&module, &limits(), call(""), storage).unwrap();
+            assert!(outcome.results[0].is_err(), "{code}");
+            assert!(outcome.fuel >= AFTER_WORK, "{code}: {}", outcome.fuel);
+            assert_eq!(outcome.trap_fuel, 0, "{code}");
+        }
     }
 }
 
