@@ -40,7 +40,7 @@ pub(super) use counting::{Counting, ScanCounting};
 pub(super) use helpers::MethodCost;
 pub(super) use large_reads::is_large;
 pub use limits::RequestLimits;
-pub(super) use line::{Claim, Line, Permit, Window};
+pub(super) use line::{Claim, Line, Permit, Visit, Window};
 pub(super) use pacing::timed;
 pub use pacing::{Pacer, heavy_cpu_percent};
 

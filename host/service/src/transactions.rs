@@ -12,7 +12,7 @@ mod recovery;
 mod unlocked;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     slice,
     sync::{
         Arc,
@@ -32,7 +32,7 @@ use raft_kv_topology::{
     DECLARED_KV_PROTOCOL, add_trace,
     transaction::{Call, Coordinator, Ending, MAX_CALLS, MAX_REQUEST_BYTES, Receipt},
 };
-use raft_lite::{Budget, Command, GroupId, MultiRaft, NodeId, Tenant};
+use raft_lite::{Budget, Command, MultiRaft, NodeId, Tenant};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
@@ -153,8 +153,7 @@ pub struct Transactions {
     /// They wait to be proposed together.
     forgets: Mutex<Vec<(KeyspaceId, Command)>>,
     losers: losers::Losers,
-    /// The shards that have left an order unanswered, and no later probe has reached.
-    silent: Mutex<BTreeSet<GroupId>>,
+    silent: outages::Silent,
     counts: Counts,
 }
 
@@ -185,7 +184,7 @@ impl Transactions {
             fences: Mutex::default(),
             forgets: Mutex::default(),
             losers: losers::Losers::default(),
-            silent: Mutex::default(),
+            silent: outages::Silent::default(),
             counts: Counts::default(),
         }
     }

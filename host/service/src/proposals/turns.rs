@@ -12,7 +12,7 @@ use tokio::{runtime::Handle, time::timeout_at};
 use super::{LocalProposer, Proposals};
 use crate::{
     CallOptions, ServiceError,
-    admission::{Claim, Permit},
+    admission::{Claim, Permit, Visit},
     routing::ShardRoute,
 };
 
@@ -33,9 +33,21 @@ impl Proposals {
         &self,
         route: &ShardRoute,
         forward: Forward<'_>,
-        Turn { fuel, is_urgent }: Turn,
+        turn: Turn,
         options: CallOptions,
     ) -> Result<Vec<CommandOutcome>, ServiceError> {
+        let (_visit, permit) = self.wait_for_turn(route, &forward, turn, options).await?;
+        self.propose_with(&permit, route, &forward, options).await
+    }
+
+    /// Waits in one of the shard's lines. The caller keeps the visit until it has its answer.
+    pub(crate) async fn wait_for_turn<'a>(
+        &self,
+        route: &'a ShardRoute,
+        forward: &Forward<'_>,
+        Turn { fuel, is_urgent }: Turn,
+        options: CallOptions,
+    ) -> Result<(Visit<'a>, Arc<Permit>), ServiceError> {
         let (line, cost) = route.lines.choose(forward.commands, fuel);
         let leader = self.routing.leader_of(route);
         // Such a caller will only be told of the leader.
@@ -46,12 +58,21 @@ impl Proposals {
             entered = line.enter(claim) => entered,
             never = line.keep_following(|| self.routing.leader_of(route)) => never,
         };
-        let (_visit, permit) =
-            entered.map_err(|error| match !error.is_overload() && self.lacks_leader(route) {
-                true => self.routing.request_error(RequestError::NotLeader { leader: None }, route),
-                false => error,
-            })?;
-        let ask = |target| self.ask(target, route, &forward, Some(&permit), options);
+        entered.map_err(|error| match !error.is_overload() && self.lacks_leader(route) {
+            true => self.routing.request_error(RequestError::NotLeader { leader: None }, route),
+            false => error,
+        })
+    }
+
+    /// Delivers a proposal whose turn has come to the leader.
+    pub(crate) async fn propose_with(
+        &self,
+        permit: &Arc<Permit>,
+        route: &ShardRoute,
+        forward: &Forward<'_>,
+        options: CallOptions,
+    ) -> Result<Vec<CommandOutcome>, ServiceError> {
+        let ask = |target| self.ask(target, route, forward, Some(permit), options);
         self.at_leader(route, forward.until, options, ask).await
     }
 

@@ -108,7 +108,10 @@ impl Transactions {
         let (commands, makes_room) =
             (slice::from_ref(command), options.makes_room && !is_long_read);
         let forward = Forward { group, commands, makes_room, output_bytes, until };
-        let proposal = pin!(self.proposals.propose_in_turn(route, forward, turn, *options));
+        // A long wait in this node's line only shows that the shard is busy.
+        let (_visit, permit) =
+            self.proposals.wait_for_turn(route, &forward, turn, *options).await?;
+        let proposal = pin!(self.proposals.propose_with(&permit, route, &forward, *options));
         match self.watch(group, proposal).await?.pop() {
             Some(CommandOutcome::Applied(receipt)) => {
                 route.answer_bytes.store(receipt.len() / calls.max(1), Relaxed);
@@ -217,7 +220,7 @@ impl Running<'_> {
     }
 }
 
-fn unavailable(shard: &str, reason: String) -> ServiceError {
+pub(super) fn unavailable(shard: &str, reason: String) -> ServiceError {
     ServiceError::ShardUnavailable { shard: shard.to_owned(), reason }
 }
 
