@@ -153,8 +153,10 @@ impl Admission {
         self.pacer.charge_bytes(bytes - *held, 1);
         let are_many = bytes >= LARGE_READ_BYTES;
         let counted = if are_many { bytes } else { longest };
-        // A read that is already large leaves half of the budget to others.
-        let is_greedy = *held >= MAX_OUTPUT_BYTES && self.answers.are_many();
+        // A read that is already large leaves half of the budget to others, if one whole answer fits the rest.
+        let is_greedy = *held >= MAX_OUTPUT_BYTES
+            && self.answers.are_many()
+            && self.answers.bytes() >= self.limits.request_bytes;
         if is_greedy || !self.answers.admit_read(counted) {
             return None;
         }

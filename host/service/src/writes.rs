@@ -30,7 +30,7 @@ use super::{
 use crate::metrics::OperationKind;
 use parts::is_open_ended;
 
-pub(super) use parts::Asked;
+pub(super) use parts::{Asked, PROPOSAL_BYTES};
 
 /// The expected answers and fuel of a proposal.
 struct Weight {

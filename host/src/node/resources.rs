@@ -61,10 +61,10 @@ impl Resources {
     /// The defaults of the limits on requests and answers.
     pub fn requests(self) -> RequestLimits {
         let usual = RequestLimits::default();
+        let answer_bytes = self.part(16).max(self.batch_bytes()).max(2 * LEAST_BYTES);
         RequestLimits {
             node_request_bytes: self.for_requests(usual.node_request_bytes),
-            // A long answer gets only half of it.
-            answer_bytes: usual.answer_bytes.min(self.part(16).max(2 * LEAST_BYTES) as usize),
+            answer_bytes: usual.answer_bytes.min(answer_bytes as usize),
             ..usual
         }
     }
@@ -103,10 +103,14 @@ impl Resources {
         }
     }
 
-    /// A bound on requests under way. It has room for all parts of the largest batch, if the memory allows that.
+    /// A bound on requests under way.
     fn for_requests(self, usual: usize) -> usize {
-        let batch_bytes = RequestLimits::default().request_bytes as u64 / 8 * 9;
-        self.scaled(usual as u64).max(batch_bytes.min(self.part(12))) as usize
+        self.scaled(usual as u64).max(self.batch_bytes()) as usize
+    }
+
+    /// Room for the largest batch or its answer, if the memory allows that.
+    fn batch_bytes(self) -> u64 {
+        (RequestLimits::default().request_bytes as u64 / 8 * 9).min(self.part(12))
     }
 
     /// A bound in bytes, in proportion to the memory and in whole MiB.
@@ -243,8 +247,10 @@ mod tests {
                 + storage.block_cache_bytes * 9 / 8
                 + storage.memtable_bytes * 6;
             assert!(sum as u64 <= (memory - 64) * MIB, "{} of {memory} MiB", sum >> 20);
-            let room = requests.node_request_bytes.min(raft.proposal_budget_bytes);
+            let room = requests.node_request_bytes.min(requests.answer_bytes);
             assert!(room > requests.request_bytes, "{memory} MiB");
+            let share = raft.proposal_budget_bytes / 2;
+            assert!(share > RequestLimits::BATCH_WINDOW_BYTES, "{memory} MiB");
         }
     }
 }

@@ -2,7 +2,12 @@
 
 use std::{sync::Barrier, thread};
 
-use raft_kv_tests::{ClusterOptions, Node, NodeOptions, http::Response};
+use raft_kv_client::NewKeyspace;
+use raft_kv_proto::{
+    message, slot_of,
+    v1::{self, operation::Operation as Wire, operation_result::Result as Outcome},
+};
+use raft_kv_tests::{ClusterOptions, Node, NodeOptions, grpc, http::Response};
 
 const VALUE_BYTES: usize = 8 << 20;
 
@@ -50,4 +55,41 @@ async fn the_largest_values_of_many_callers_fit_into_one_gibibyte() {
         let peak = node.peak_resident_bytes() >> 20;
         assert!(peak < 1024, "node {place} took {peak} MiB");
     }
+}
+
+/// Sends one batch to the keyspace `wide`, without retries. No operation may fail.
+async fn run_whole(node: &Node, operations: [Wire; 8]) -> Vec<Outcome> {
+    let operations =
+        operations.map(|wire| message!(v1::Operation { operation: Some(wire) })).into();
+    let mut request = tonic::Request::new(message!(v1::BatchRequest { operations }));
+    request.metadata_mut().insert("raftkv-keyspace", "wide".parse().unwrap());
+    let answer = grpc::kv(node.channel().await).batch(request).await.unwrap().into_inner();
+    let outcomes = answer.results.into_iter().map(|result| match result.result.unwrap() {
+        Outcome::Error(error) => panic!("{}", error.message),
+        outcome => outcome,
+    });
+    outcomes.collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_node_of_one_gibibyte_serves_the_largest_batches_whole() {
+    let settings = "[server]\nmemory-bytes = \"1GiB\"\n[limits]\nrequest-timeout-ms = 120000\n";
+    let node = NodeOptions::new().default_plugin().shards(1).config(settings).start();
+    let client = node.client().await;
+    client.admin().create_keyspace(NewKeyspace::new("wide").slots(8).shards(8)).await.unwrap();
+    let keys: [String; 8] = std::array::from_fn(|slot| {
+        let mut keys = (0..10_000).map(|number| format!("key{number}"));
+        keys.find(|key| slot_of(key.as_bytes(), 8) as usize == slot).unwrap()
+    });
+    // With their keys or their versions, eight of these nearly fill a request or an answer.
+    let value = vec![7_u8; VALUE_BYTES - 16];
+
+    let put =
+        |key: String| message!(v1::PutRequest { key: key.into(), value: value.clone().into() });
+    assert_eq!(run_whole(&node, keys.clone().map(put).map(Wire::Put)).await.len(), 8);
+
+    let get = |_| Wire::Get(message!(v1::GetRequest { key: keys[0].clone().into() }));
+    let found = run_whole(&node, std::array::from_fn(get)).await;
+    let is_whole = |outcome: &&Outcome| matches!(outcome, Outcome::Get(got) if got.value == value);
+    assert_eq!(found.iter().filter(is_whole).count(), 8);
 }

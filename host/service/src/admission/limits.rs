@@ -62,6 +62,10 @@ impl Default for RequestLimits {
 }
 
 impl RequestLimits {
+    /// The bytes that one batch has in proposals at once: two of the longest commands, and some short ones. It is the
+    /// same on all machines, since these must fit a keyspace's share of `proposal-bytes` at a small leader.
+    pub const BATCH_WINDOW_BYTES: usize = 20 << 20;
+
     /// Longest message that is decoded. Below it, an oversized request gets an error that names the
     /// exceeded limit; above it, only a size error.
     pub fn message_bytes(&self) -> usize {

@@ -4,6 +4,7 @@
 //! without a session that never enters the log.
 
 mod locked;
+mod window;
 
 use std::{
     cell::LazyCell, collections::BTreeMap, future::poll_fn, pin::pin, sync::Arc, time::Instant,
@@ -26,6 +27,7 @@ use crate::{
     routing::{RoutingTable, ShardRoute},
     writes::Asked,
 };
+use window::BatchWindow;
 
 /// Requests of one kind for one shard, with their positions in the original list.
 pub struct ShardRequests {
@@ -148,7 +150,7 @@ impl RequestRouter {
 
     /// Runs validated requests grouped by shard, and passes validation errors through. Returns one
     /// result per request, in order. Commands of one shard take effect in the given order and share
-    /// log entries. Queries do not wait for the commands beside them.
+    /// log entries. Queries do not wait for the commands beside them. All get room together, or none does.
     pub(crate) async fn run_checked(
         &self,
         requests: Vec<Result<Request, ServiceError>>,
@@ -161,7 +163,16 @@ impl RequestRouter {
             replies[place] = Some(Err(error));
         }
         let has_queries = groups.iter().any(|group| group.queries() > 0);
-        let running = groups.into_iter().map(|group| self.run_group(group, options));
+        let bytes: usize = groups.iter().map(ShardRequests::bytes).sum();
+        let room = &room_for(bytes, &self.admission.request_room, Tenant(options.keyspace.0));
+        let window = &BatchWindow::new(bytes);
+        let running = groups.into_iter().map(|group| async move {
+            let _turn = match group.kind {
+                RequestKind::Apply => window.enter(&group.commands).await,
+                RequestKind::Query(_) => None,
+            };
+            self.run_group_in(room, group, options).await
+        });
         let mut running = pin!(futures::future::join_all(running));
         let done = poll_fn(|context| match has_queries {
             true => running.as_mut().poll(context),
@@ -241,9 +252,21 @@ impl RequestRouter {
         group: ShardRequests,
         options: CallOptions,
     ) -> impl Iterator<Item = (usize, Result<Bytes, ServiceError>)> + use<> {
+        let room =
+            room_for(group.bytes(), &self.admission.request_room, Tenant(options.keyspace.0));
+        self.run_group_in(&room, group, options).await
+    }
+
+    /// The same within room that the caller holds, or with its refusal.
+    async fn run_group_in(
+        &self,
+        room: &Result<Permit, ServiceError>,
+        group: ShardRequests,
+        options: CallOptions,
+    ) -> impl Iterator<Item = (usize, Reply)> + use<> {
         let ShardRequests { kind, route, places, mut commands, operations, refusals } = group;
         if !refusals.is_empty() {
-            let replies = Box::pin(self.run_refused(&commands, refusals, options)).await;
+            let replies = Box::pin(self.run_refused(room, &commands, refusals, options)).await;
             return places.into_iter().zip(replies);
         }
         match kind {
@@ -254,7 +277,10 @@ impl RequestRouter {
         let counts: Vec<_> = runs.map(|run| (run[0], run.len())).collect();
         let counting = Counting::start(&self.admission, &route, &counts);
         let asked = Asked { commands: &commands, operations: &operations };
-        let replies = self.run_on_shard(kind, &route, asked, options).await;
+        let replies = match room {
+            Ok(_) => self.run_admitted(kind, &route, asked, options).await,
+            Err(error) => Err(error.clone()),
+        };
         let replies = replies.unwrap_or_else(|error| vec![Err(error); places.len()]);
         counting.finish(&replies);
         places.into_iter().zip(replies)
@@ -263,14 +289,15 @@ impl RequestRouter {
     /// The first answer of each refused write, or else its refusal.
     async fn run_refused(
         &self,
+        room: &Result<Permit, ServiceError>,
         writes: &[Command],
         refusals: Vec<ServiceError>,
         options: CallOptions,
     ) -> Vec<Reply> {
         let mut replies: Vec<Reply> = refusals.into_iter().map(Err).collect();
-        match room_for(writes, &self.admission.request_room, Tenant(options.keyspace.0)) {
-            Ok(_room) => self.restore_first_answers(writes, &mut replies, options).await,
-            Err(error) => replies.fill(Err(error)),
+        match room {
+            Ok(_) => self.restore_first_answers(writes, &mut replies, options).await,
+            Err(error) => replies.fill(Err(error.clone())),
         }
         replies.into_iter().map(|reply| self.admission.admitted(reply)).collect()
     }
@@ -284,9 +311,21 @@ impl RequestRouter {
         asked: Asked<'_>,
         options: CallOptions,
     ) -> Result<Vec<Reply>, ServiceError> {
+        let bytes = memory_of(asked.commands);
+        let _room = room_for(bytes, &self.admission.request_room, Tenant(route.keyspace.0))?;
+        self.run_admitted(kind, route, asked, options).await
+    }
+
+    /// The same for requests that have room.
+    async fn run_admitted(
+        &self,
+        kind: RequestKind,
+        route: &ShardRoute,
+        asked: Asked<'_>,
+        options: CallOptions,
+    ) -> Result<Vec<Reply>, ServiceError> {
         let options = CallOptions { deadline: Some(self.admission.deadline(options)), ..options };
         let Asked { commands, operations } = asked;
-        let _room = room_for(commands, &self.admission.request_room, Tenant(route.keyspace.0))?;
         let first = self.run_once(kind, route, asked, options).await;
         let is_passing = match &first {
             Ok(replies) => replies.iter().any(is_passing),
@@ -450,13 +489,8 @@ fn memory_of(commands: &[Command]) -> usize {
 }
 
 /// Reserves memory for requests, which may have to wait for a leader.
-fn room_for(
-    commands: &[Command],
-    room: &Arc<Budget>,
-    tenant: Tenant,
-) -> Result<Permit, ServiceError> {
-    let room = room.take_for(tenant, memory_of(commands));
-    room.ok_or_else(|| ServiceError::of_bound(Bound::NodeRequestBytes))
+fn room_for(bytes: usize, room: &Arc<Budget>, tenant: Tenant) -> Result<Permit, ServiceError> {
+    room.take_for(tenant, bytes).ok_or_else(|| ServiceError::of_bound(Bound::NodeRequestBytes))
 }
 
 fn is_passing(reply: &Reply) -> bool {
@@ -473,13 +507,13 @@ mod tests {
 
     #[test]
     fn requests_beyond_node_request_bytes_are_refused_until_others_end() {
-        let requests = [request(None, Bytes::from(vec![0; 1000]))];
+        let bytes = memory_of(&[request(None, Bytes::from(vec![0; 1000]))]);
         let room = Budget::new(2000);
-        let first = room_for(&requests, &room, Tenant::DEFAULT).unwrap();
-        let refused = room_for(&requests, &room, Tenant::DEFAULT).unwrap_err();
+        let first = room_for(bytes, &room, Tenant::DEFAULT).unwrap();
+        let refused = room_for(bytes, &room, Tenant::DEFAULT).unwrap_err();
         assert!(refused.to_string().contains("(node-request-bytes)"), "{refused}");
         drop(first);
-        assert!(room_for(&requests, &room, Tenant::DEFAULT).is_ok());
+        assert!(room_for(bytes, &room, Tenant::DEFAULT).is_ok());
     }
 
     #[test]

@@ -6,7 +6,7 @@ use raft_lite::Command;
 use crate::{admission::Answers, metrics::OperationKind, routing::EXPENSIVE_FUEL};
 
 /// Maximum bytes of commands per proposal.
-const PROPOSAL_BYTES: usize = 1 << 20;
+pub(crate) const PROPOSAL_BYTES: usize = 1 << 20;
 /// Maximum response size of a key-value write.
 const SHORT_ANSWER_BYTES: usize = 64;
 
