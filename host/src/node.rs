@@ -134,6 +134,8 @@ pub struct PeerSettings {
     pub routes: BTreeMap<String, String>,
     /// Bytes of snapshots that the node sends in a second, to all others together; 0 for no limit.
     pub snapshot_bytes_per_second: u64,
+    /// The capacity of each send queue for a peer.
+    pub queue_bytes: usize,
 }
 
 /// The shards that a cluster is bootstrapped with.
@@ -508,6 +510,7 @@ fn network_config(
         cluster_id: identity.cluster_id.clone(),
         election_timeout: config.raft.election_timeout(),
         snapshot_bytes_per_second: config.peers.snapshot_bytes_per_second,
+        queue_bytes: config.peers.queue_bytes,
         folder,
         folder_since: identity.noted.map_or(0, |noted| noted.since),
         data_folder: config.data_dir.clone(),

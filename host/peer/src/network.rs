@@ -111,6 +111,8 @@ pub struct NetworkConfig {
     pub election_timeout: Duration,
     /// Bytes of snapshots that this node sends in a second, to all others together.
     pub snapshot_bytes_per_second: u64,
+    /// The capacity of each send queue for a peer.
+    pub queue_bytes: usize,
     /// The number of this node's data folder.
     pub folder: FolderId,
     /// The meta state version from which `folder` is recorded.
@@ -197,7 +199,9 @@ impl Network {
         snapshots: Arc<SnapshotFolders>,
         log: Arc<LogProgress>,
     ) -> Arc<Self> {
-        let peer = |config: &PeerConfig| (config.number, Arc::new(Peer::new(config.clone())));
+        let peer = |peer: &PeerConfig| {
+            (peer.number, Arc::new(Peer::new(peer.clone(), config.queue_bytes)))
+        };
         let peers = RwLock::new(config.peers.iter().map(peer).collect());
         let snapshot_rate = config.snapshot_bytes_per_second;
         let directory = Arc::new(Directory::default());

@@ -75,7 +75,7 @@ impl Admission {
         let pacer = Pacer::new(limits.heavy_cpu_percent, move || machine.light_batches());
         Admission {
             limits,
-            answers: Answers::new(limits.answer_bytes),
+            answers: Answers::within(&limits),
             request_room: Budget::new(limits.node_request_bytes),
             long_reads: Budget::new(limits.long_reads),
             long_queries: KeyspaceLines::new(2 * available_parallelism().map_or(1, usize::from)),

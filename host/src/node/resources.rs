@@ -19,6 +19,8 @@ const AMPLE_MEMORY_BYTES: u64 = 7 * 1024 * MIB;
 const LEAST_BYTES: u64 = 16 * MIB;
 /// The least number of paused pipelines.
 const LEAST_PIPELINES: usize = 32;
+/// The capacity of each send queue for a peer, with ample memory.
+const PEER_QUEUE_BYTES: u64 = 64 * MIB;
 /// The assumed memory if detection fails.
 const USUAL_MEMORY_BYTES: u64 = 4096 * MIB;
 
@@ -62,9 +64,12 @@ impl Resources {
     pub fn requests(self) -> RequestLimits {
         let usual = RequestLimits::default();
         let answer_bytes = self.part(16).max(self.batch_bytes()).max(2 * LEAST_BYTES);
+        // Half of it has room for the largest reservation.
+        let margin_bytes = self.scaled(usual.answer_margin_bytes as u64).max(2 * LEAST_BYTES);
         RequestLimits {
             node_request_bytes: self.for_requests(usual.node_request_bytes),
             answer_bytes: usual.answer_bytes.min(answer_bytes as usize),
+            answer_margin_bytes: margin_bytes as usize,
             ..usual
         }
     }
@@ -79,6 +84,11 @@ impl Resources {
             paused_pipelines: paused_pipelines.max(LEAST_PIPELINES),
             ..usual
         }
+    }
+
+    /// The capacity of each send queue for a peer. It has room for the proposals of one batch.
+    pub fn peer_queue_bytes(self) -> usize {
+        RequestLimits::BATCH_WINDOW_BYTES.max(self.scaled(PEER_QUEUE_BYTES) as usize)
     }
 
     /// The default of the memory for recent events.
@@ -225,6 +235,15 @@ mod tests {
         assert_eq!(raft.proposal_budget_bytes, usual.proposal_budget_bytes);
         assert_eq!(raft.node_cache_bytes, usual.node_cache_bytes);
         assert_eq!(raft.node_apply_backlog_bytes, usual.node_apply_backlog_bytes);
+    }
+
+    #[test]
+    fn the_queues_for_peers_and_the_margin_of_answers_follow_the_memory() {
+        for (memory, expected) in [(1024, (20, 32)), (4096, (36, 73)), (7500, (64, 128))] {
+            let resources = with_mebibytes(memory);
+            let margin_bytes = resources.requests().answer_margin_bytes;
+            assert_eq!((resources.peer_queue_bytes() >> 20, margin_bytes >> 20), expected);
+        }
     }
 
     /// The sum is that of `docs/bounds.md`.

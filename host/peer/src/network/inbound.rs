@@ -90,7 +90,8 @@ impl Reader {
             return Err(Status::unavailable("the node is starting"));
         };
         network.follow(&hello);
-        let (outbox, network) = (Arc::new(Outbox::new()), Arc::clone(network));
+        let outbox = Arc::new(Outbox::with_capacity(network.config.queue_bytes));
+        let network = Arc::clone(network);
         Ok(Reader {
             from,
             raft,

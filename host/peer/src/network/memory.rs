@@ -271,6 +271,7 @@ mod tests {
             cluster_id: "c".into(),
             election_timeout: Duration::from_secs(1),
             snapshot_bytes_per_second: 1,
+            queue_bytes: 1,
             folder: FolderId(7),
             folder_since: 5,
             data_folder: data_folder.path().into(),

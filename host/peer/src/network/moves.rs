@@ -47,7 +47,8 @@ impl Network {
                 known => {
                     moved.extend(known);
                     let dial = self.config.dialer.route(Some(&node_id), &address);
-                    let peer = Arc::new(Peer::new(PeerConfig { node_id, number, address, dial }));
+                    let config = PeerConfig { node_id, number, address, dial };
+                    let peer = Arc::new(Peer::new(config, self.config.queue_bytes));
                     if self.raft.get().is_some() {
                         self.dial(&peer);
                     }

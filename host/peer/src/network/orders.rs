@@ -262,7 +262,7 @@ mod tests {
         closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let address = closed.local_addr().unwrap().to_string();
         let (node_id, dial) = ("node2".to_owned(), Dialer::default().route(None, &address));
-        let peer = Peer::new(PeerConfig { node_id, number: NodeId(2), address, dial });
+        let peer = Peer::new(PeerConfig { node_id, number: NodeId(2), address, dial }, 1 << 20);
         let status =
             peer.path().client().unwrap().order(OrderRequest::default()).await.unwrap_err();
         assert!(matches!(failed("node2", &status), RequestError::Unavailable(_)), "{status:?}");
@@ -273,7 +273,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let (node_id, dial) = ("node2".to_owned(), Dialer::default().route(None, &address));
-        let peer = Peer::new(PeerConfig { node_id, number: NodeId(2), address, dial });
+        let peer = Peer::new(PeerConfig { node_id, number: NodeId(2), address, dial }, 1 << 20);
         let (mut scans, mut orders) =
             (peer.path().scan_client().unwrap(), peer.path().client().unwrap());
         tokio::spawn(async move { scans.scan_shard(ScanShardRequest::default()).await.is_ok() });

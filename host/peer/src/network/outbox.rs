@@ -30,8 +30,6 @@ use super::{
     wire,
 };
 
-/// The capacity of each queue.
-const WAITING_BYTES: usize = 64 << 20;
 /// Beyond this many queued responses, an overflowing one is dropped without notifying the caller.
 const WAITING_RESPONSES: usize = 100_000;
 /// The target frame size. It bounds how long the next message waits behind a frame.
@@ -42,6 +40,8 @@ const DIRECT_BYTES: usize = 64 << 10;
 const RESERVED_ITEMS: usize = 1024;
 
 pub(super) struct Outbox {
+    /// The capacity of each queue.
+    queue_bytes: usize,
     state: Mutex<State>,
     filled: Notify,
     dropped: AtomicU64,
@@ -147,8 +147,8 @@ impl<T> Default for Queue<T> {
 
 impl<T> Queue<T> {
     /// Adds an item unless the queue is full. An empty queue accepts an item of any size.
-    fn push(&mut self, bytes: usize, item: T) -> bool {
-        if self.bytes > 0 && self.bytes + bytes > WAITING_BYTES {
+    fn push(&mut self, bytes: usize, item: T, capacity: usize) -> bool {
+        if self.bytes > 0 && self.bytes + bytes > capacity {
             return false;
         }
         self.bytes += bytes;
@@ -197,8 +197,18 @@ impl NotTaken {
 }
 
 impl Outbox {
+    #[cfg(test)]
     pub(super) fn new() -> Self {
-        Outbox { state: Mutex::default(), filled: Notify::new(), dropped: AtomicU64::new(0) }
+        Outbox::with_capacity(64 << 20)
+    }
+
+    pub(super) fn with_capacity(queue_bytes: usize) -> Self {
+        Outbox {
+            queue_bytes,
+            state: Mutex::default(),
+            filled: Notify::new(),
+            dropped: AtomicU64::new(0),
+        }
     }
 
     /// Starts queueing for a new connection. `prepare` sees each frame just before it is encoded,
@@ -256,7 +266,7 @@ impl Outbox {
                 let bytes = message.size();
                 if bytes < DIRECT_BYTES || !queue.waiting.iter().any(|(_, it)| message.repeats(it))
                 {
-                    dropped += u64::from(!queue.push(bytes, message));
+                    dropped += u64::from(!queue.push(bytes, message, self.queue_bytes));
                 }
             }
         } else {
@@ -282,14 +292,14 @@ impl Outbox {
         until: Instant,
     ) -> Result<(), NotTaken> {
         let bytes = request.encoded_len();
-        self.push(|state| state.requests.push(bytes, (request, until)))
+        self.push(|state| state.requests.push(bytes, (request, until), self.queue_bytes))
     }
 
     /// Queues a response. If the queue is full, the caller gets an error instead, unless it has too
     /// many unread responses: then its request times out.
     pub(super) fn push_response(&self, response: ForwardResponse) {
         let (id, bytes) = (response.id, response.encoded_len());
-        let pushed = self.push(|state| state.responses.push(bytes, response));
+        let pushed = self.push(|state| state.responses.push(bytes, response, self.queue_bytes));
         if pushed == Err(NotTaken::Full) {
             let reason = "its answer found no room on the way to this node".to_owned();
             let lost = wire::forward_response(id, Err(RequestError::OutcomeUnknown(reason)));

@@ -84,12 +84,12 @@ impl Path {
 }
 
 impl Peer {
-    pub(super) fn new(config: PeerConfig) -> Self {
+    pub(super) fn new(config: PeerConfig, queue_bytes: usize) -> Self {
         Peer {
             path: Mutex::new(Arc::new(Path::new(config.dial.clone(), None))),
             config,
-            outbox: Outbox::new(),
-            express: Outbox::new(),
+            outbox: Outbox::with_capacity(queue_bytes),
+            express: Outbox::with_capacity(queue_bytes),
             sent: TrafficCounter::default(),
             connected: AtomicBool::new(false),
             unlinked: Notify::new(),

@@ -17,19 +17,19 @@ use bytes::Bytes;
 use raft_kv_common::bounds::Bound;
 use tokio::{sync::Notify, time::timeout_at};
 
+use super::RequestLimits;
 use crate::ServiceError;
 
 /// Shorter answers are not counted: requests under way are bounded otherwise.
 pub(crate) const COUNTED_BYTES: usize = 4 << 10;
 /// A read is large once its answers come to this. Its short answers are counted too.
 pub(crate) const LARGE_READ_BYTES: usize = 256 << 10;
-/// This far beyond the limit, smaller reads are still answered: twice the largest reservation.
+/// Smaller reads are still answered up to half of the margin beyond the limit, and at most this far: twice the
+/// largest reservation.
 const SMALL_READS_BEYOND_BYTES: usize = 32 << 20;
-/// This far beyond the limit, commands are refused even if their answers are usually short.
-const CLOSED_BEYOND_BYTES: usize = 128 << 20;
-/// This far beyond the limit, long answers of applied commands are dropped. The distance between the
-/// two is for commands that are in a log already.
-const CEILING_BEYOND_BYTES: usize = 384 << 20;
+/// This many margins beyond the limit, long answers of applied commands are dropped. All but the first
+/// are for commands that are in a log already.
+const CEILING_MARGINS: usize = 3;
 
 thread_local! {
     /// The shares that were dropped within [`Answers::keep_room_during`]; none outside it.
@@ -43,6 +43,8 @@ pub struct Answers(Arc<Inner>);
 struct Inner {
     held: AtomicUsize,
     limit: usize,
+    /// See [`RequestLimits::answer_margin_bytes`].
+    margin: usize,
     freed: Notify,
 }
 
@@ -59,9 +61,14 @@ struct Held {
 }
 
 impl Answers {
-    /// `limit` is the budget in bytes.
+    /// `limit` is the budget in bytes. The margin beyond it is the usual one.
     pub fn new(limit: usize) -> Self {
-        Answers(Arc::new(Inner { held: AtomicUsize::new(0), limit, freed: Notify::new() }))
+        Answers::within(&RequestLimits { answer_bytes: limit, ..RequestLimits::default() })
+    }
+
+    pub(super) fn within(limits: &RequestLimits) -> Self {
+        let (limit, margin) = (limits.answer_bytes, limits.answer_margin_bytes);
+        Answers(Arc::new(Inner { held: AtomicUsize::new(0), limit, margin, freed: Notify::new() }))
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -75,19 +82,19 @@ impl Answers {
 
     /// Whether there is room for the answers of a read, of which this many bytes count.
     pub(crate) fn admit_read(&self, bytes: usize) -> bool {
-        !self.lack_room(bytes)
-            || (bytes < LARGE_READ_BYTES && self.excess_bytes() < SMALL_READS_BEYOND_BYTES)
+        let beyond = SMALL_READS_BEYOND_BYTES.min(self.0.margin / 2);
+        !self.lack_room(bytes) || (bytes < LARGE_READ_BYTES && self.excess_bytes() < beyond)
     }
 
     /// Whether to admit a command with a variable-length response that is usually `usual_bytes`
     /// long.
     pub(crate) fn admit(&self, usual_bytes: usize) -> bool {
-        !self.lack_room(usual_bytes) && self.excess_bytes() < CLOSED_BEYOND_BYTES
+        !self.lack_room(usual_bytes) && self.excess_bytes() < self.0.margin
     }
 
     /// Whether an answer of this length has to be dropped, though its command was applied.
     pub(crate) fn overflow(&self, bytes: usize) -> bool {
-        bytes >= COUNTED_BYTES && self.excess_bytes() >= CEILING_BEYOND_BYTES
+        bytes >= COUNTED_BYTES && self.excess_bytes() >= CEILING_MARGINS * self.0.margin
     }
 
     fn excess_bytes(&self) -> usize {
@@ -243,11 +250,30 @@ mod tests {
         assert_eq!(state(), (true, true, false));
         let _reserved = answers.reserve(long);
         assert_eq!(state(), (false, true, false));
-        let mut excess = answers.share(CLOSED_BEYOND_BYTES);
+        let mut excess = answers.share(128 << 20);
         assert_eq!(state(), (false, false, false));
-        excess.set(CEILING_BEYOND_BYTES);
+        excess.set(384 << 20);
         assert_eq!(state(), (false, false, true));
         assert!(!answers.overflow(8));
+    }
+
+    #[test]
+    fn all_distances_beyond_the_limit_follow_the_margin() {
+        let usual = RequestLimits::default();
+        let answers = Answers::within(&RequestLimits { answer_margin_bytes: 32 << 20, ..usual });
+        let states = [15_usize, 16, 32, 96].map(|beyond| {
+            let _unread = answers.share(usual.answer_bytes + (beyond << 20));
+            (answers.admit_read(100_000), answers.admit(8), answers.overflow(100_000))
+        });
+        assert_eq!(
+            states,
+            [
+                (true, true, false),
+                (false, true, false),
+                (false, false, false),
+                (false, false, true)
+            ]
+        );
     }
 
     #[test]

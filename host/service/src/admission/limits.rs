@@ -20,6 +20,8 @@ pub struct RequestLimits {
     pub request_bytes: usize,
     /// Bytes of answers, to all requests together, that may wait to be sent.
     pub answer_bytes: usize,
+    /// This far beyond `answer_bytes`, commands are refused even if their answers are usually short.
+    pub answer_margin_bytes: usize,
     /// Most bytes of all requests that the node works on at once.
     pub node_request_bytes: usize,
     /// Modules of plugins that may be uploaded at once.
@@ -48,6 +50,7 @@ impl Default for RequestLimits {
             batch_operations: 100_000,
             request_bytes: 64 << 20,
             answer_bytes: 256 << 20,
+            answer_margin_bytes: 128 << 20,
             node_request_bytes: 256 << 20,
             uploads: 16,
             scan_pairs: 10_000,

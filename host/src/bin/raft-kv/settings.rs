@@ -266,6 +266,7 @@ impl Settings {
             peers: PeerSettings {
                 routes: peers,
                 snapshot_bytes_per_second: snapshot_rate(&mut sources)?,
+                queue_bytes: resources.peer_queue_bytes(),
             },
         };
         let in_memory = node.storage.block_cache_bytes.saturating_add(node.storage.memtable_bytes);
@@ -415,6 +416,7 @@ fn limits(sources: &mut Sources, default: RequestLimits) -> Result<RequestLimits
         value_bytes: sources.positive("limits.value-bytes", default.value_bytes)?,
         batch_operations: sources.positive("limits.batch-operations", default.batch_operations)?,
         answer_bytes: sources.positive("limits.answer-bytes", default.answer_bytes)?,
+        answer_margin_bytes: default.answer_margin_bytes,
         node_request_bytes: sources.get("limits.node-request-bytes", default.node_request_bytes)?,
         uploads: sources.positive("limits.uploads", default.uploads)?,
         heavy_cpu_percent: sources

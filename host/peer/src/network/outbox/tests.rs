@@ -93,6 +93,14 @@ fn what_waits_is_bounded_by_bytes() {
 }
 
 #[test]
+fn a_small_queue_takes_a_larger_item_only_when_it_is_empty() {
+    let outbox = Outbox::with_capacity(1000);
+    open(&outbox);
+    assert_eq!(outbox.push_request(request(1, 5000), in_an_hour()), Ok(()));
+    assert_eq!(outbox.push_request(request(2, 10), in_an_hour()), Err(NotTaken::Full));
+}
+
+#[test]
 fn time_in_the_queue_counts_against_the_deadline_of_a_request() {
     let outbox = Outbox::new();
     open(&outbox);
@@ -114,7 +122,7 @@ fn time_in_the_queue_counts_against_the_deadline_of_a_request() {
 fn answers_for_a_caller_that_reads_none_are_bounded() {
     let outbox = Outbox::new();
     open(&outbox);
-    outbox.state.lock().responses.bytes = WAITING_BYTES;
+    outbox.state.lock().responses.bytes = outbox.queue_bytes;
     for id in 1..=MAX_MESSAGE_ITEMS as u64 + 1 {
         outbox.push_response(ForwardResponse { id, ..ForwardResponse::default() });
     }
