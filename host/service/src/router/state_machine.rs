@@ -140,7 +140,11 @@ impl RequestRouter {
             RequestKind::Query(_) => name_caller(&mut commands, options, &route),
         }
         let asked = Asked { commands: &commands, operations: &operations };
-        let replies = self.run_on_shard(kind, &route, asked, options).await;
+        let tenant = Tenant(route.keyspace.0);
+        let replies = match room_for(memory_of(&commands), &self.admission.request_room, tenant) {
+            Ok(_room) => self.run_admitted(kind, &route, asked, options).await,
+            Err(error) => Err(error),
+        };
         let reply = replies.and_then(|mut replies| {
             replies.pop().unwrap_or_else(|| Err(ServiceError::Internal("no reply".to_owned())))
         });
