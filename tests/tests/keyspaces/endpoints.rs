@@ -225,7 +225,7 @@ async fn an_endpoint_that_keeps_failing_is_named_until_it_answers() {
         cluster.contains("node1 keeps failing to call the endpoint api")
     };
     for number in 0..20 {
-        shop.send("api", &format!("GET /{number}"), "").await;
+        shop.send("api", &format!("GET /{number}"), "\n").await;
     }
     wait_for("the fault", PATIENCE, || is_named().then_some(()));
     status.store(200, Ordering::Relaxed);

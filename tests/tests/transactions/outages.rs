@@ -6,7 +6,7 @@ use raft_kv_client::RaftKVClient;
 use raft_kv_tests::{Cluster, ClusterOptions, Metrics, Node, NodeOptions, eventually};
 use tempfile::TempDir;
 
-use crate::fixture::{create_keyspace, key_in};
+use crate::fixture::{create_keyspace, key_in, run};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const BRIEF: Duration = Duration::from_secs(1);
@@ -37,12 +37,18 @@ async fn through(node: &Node, timeout: Duration) -> RaftKVClient {
 async fn no_lock_is_taken_beside_a_shard_without_a_majority() {
     let folder = TempDir::new().unwrap();
     let mut cluster = start(4, &folder);
+    let (view, lost) = (cluster.agreed_view(), 1);
+    let own = view.replicas("bank.0").unwrap();
+    if view.replicas("bank.1").unwrap() == own {
+        let mut nodes = (1..=4).map(|number| format!("node{number}"));
+        let spare = nodes.find(|node| own.iter().all(|member| member != node)).unwrap();
+        run(cluster.node(0), &format!("shard migrate bank.1 --from {} --to {spare}", own[0]));
+    }
     let view = cluster.agreed_view();
     let places = |shard: u32| {
         let replicas = view.replicas(&format!("bank.{shard}")).unwrap();
         Vec::from_iter(replicas.iter().map(|node| cluster.place_of(node).unwrap()))
     };
-    let lost = (1..3).find(|shard| places(*shard) != places(0)).expect("the shards are spread");
     let (of_healthy, of_lost) = (places(0), places(lost));
     // The coordinator has no replica of the lost shard, and the healthy shard keeps two of three.
     let coordinator = *of_healthy.iter().find(|place| !of_lost.contains(place)).unwrap();

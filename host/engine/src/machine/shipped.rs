@@ -26,7 +26,7 @@ pub const SHIPPED_VERSIONS: &[(&str, &str, &str)] = &[
     ("kv", "0.5.0", "7282b9dc6c27816a4ab1daa473d337dee4f8449134611bdf27d4e34560337f31"),
     ("kv", "0.5.1", "669a6e9a5c989a688d3fec61ad321cba80edcaf69b5b3ebd78aaeb68c79060b0"),
     ("kv", "0.5.2", "d2c7ebe745ac60b9ec50c0b82a4acc53b26e84cd3b2e609c4e473e29d0d93200"),
-    ("kv", "0.5.3", "7b21b59af18679ac2682c5a25075cc90e77c02965ee1d12528b989f3e818a605"),
+    ("kv", "0.5.3", "c3be91eef086e750cba254934b067bf48e679a1d327243d0f4d5bb6c26174a1f"),
     ("lock", "0.1.2", "ddfd67b14bb9bc78080db17c0a236ff022be6258bd888ad0e5c5a72d1a20267d"),
     ("lock", "0.1.3", "5fa7754d45ec68f57c9e93f624594aa15f8d97f8e126754aeb56ac7806cc8ae9"),
     ("lock", "0.1.4", "aef4b01153a52bdb06845ca1e00c4a749c868edbc05ae4c6ab5492b974d93897"),

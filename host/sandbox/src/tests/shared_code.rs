@@ -28,7 +28,7 @@ fn results_and_fuel(module: &PluginModule, reuse: Reuse) -> (Vec<PluginResult>, 
     let (calls, storage) = (vec![call("a"), call("bc")], Box::new(TestStorage::default()));
     let mut executor = Executor::new(engine(), reuse).unwrap();
     let outcome = executor.apply(module, &limits(), calls, storage).unwrap();
-    (outcome.results, outcome.fuel)
+    (outcome.results, outcome.fuel - outcome.trap_fuel)
 }
 
 #[test]

@@ -37,6 +37,8 @@ async fn connect(address: SocketAddr) -> SendRequest<Bytes> {
     stream.set_nodelay(true).unwrap();
     let mut builder = h2::client::Builder::new();
     builder.initial_max_send_streams(FULL_SHARE).max_local_error_reset_streams(None);
+    // The callers read no bodies, which h2 would otherwise take for a flood of small frames.
+    builder.data_frame_budget(1 << 40);
     let (calls, connection) = builder.handshake(stream).await.unwrap();
     tokio::spawn(connection);
     calls
