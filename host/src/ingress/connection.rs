@@ -225,12 +225,14 @@ impl Server {
             Ok(()) => hyper::service::Service::call(&service, request).right_future(),
             Err(refusal) => future::err(refusal).left_future(),
         });
+        let share = Arc::clone(&visitor.share);
         let served = async move {
             let mut connection = pin!(builder.serve_connection(stream, service));
             tokio::select! {
                 biased;
                 _ = stopping.changed() => {}
                 () = claim.refused() => {}
+                () = share.when_flooded() => {}
                 ended = connection.as_mut() => return ended,
             }
             connection.as_mut().graceful_shutdown();

@@ -7,6 +7,8 @@
 //! 2. If that goes on, their *share* of concurrent calls falls, so further calls wait in their clients.
 //! 3. If a connection's callers give up, its calls beyond the share are let in and refused, which empties its client's
 //!    queue. That holds on a calm node too, where the queue forms in front of the full share.
+//! 4. If its calls come faster than they can be refused, the connection is told to go away. Its open calls end as
+//!    usual, and the client drops its queue at no cost to the node.
 //!
 //! *Invariant:* a connection with few concurrent calls is neither limited nor refused, so a flood does not shut out
 //! other clients.
@@ -26,7 +28,7 @@ use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use prometheus::{IntGauge, register_int_gauge};
 use raft_kv_service::ServiceError;
-use tokio::{runtime::Handle, task::JoinHandle, time::sleep};
+use tokio::{runtime::Handle, sync::Notify, task::JoinHandle, time::sleep};
 
 use super::intake::Room;
 use policy::Policy;
@@ -110,6 +112,7 @@ pub(crate) struct Share {
     has_calls: AtomicBool,
     is_limited: AtomicBool,
     refuses: AtomicBool,
+    flooded: Notify,
 }
 
 impl Share {
@@ -121,6 +124,7 @@ impl Share {
             has_calls: AtomicBool::new(false),
             is_limited: AtomicBool::new(false),
             refuses: AtomicBool::new(false),
+            flooded: Notify::new(),
         })
     }
 
@@ -136,6 +140,18 @@ impl Share {
     /// Sets whether calls beyond the share are refused.
     pub(crate) fn set_refuses(&self, refuses: bool) {
         self.refuses.store(refuses, Relaxed);
+    }
+
+    /// Notes that refusals do not empty the client's queue.
+    pub(crate) fn note_flood(&self) {
+        if self.has_calls.load(Relaxed) {
+            self.flooded.notify_one();
+        }
+    }
+
+    /// Resolves when the connection has to take no further calls.
+    pub(crate) async fn when_flooded(&self) {
+        self.flooded.notified().await;
     }
 
     /// The turn that the connection has to wait for before it is read again, after this many new streams.

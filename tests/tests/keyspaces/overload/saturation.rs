@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use h2::client::SendRequest;
 use raft_kv_tests::{BadDisk, Metrics, Node, NodeOptions, cli, eventually};
 use tokio::{
@@ -52,33 +52,41 @@ async fn open_pipeline(calls: SendRequest<Bytes>) -> impl Sized {
 }
 
 /// False if the put is refused.
-async fn put(calls: SendRequest<Bytes>) -> bool {
+async fn put(calls: SendRequest<Bytes>) -> Result<bool, h2::Error> {
     let request = Request::put("http://127.0.0.1/kv/key").body(()).unwrap();
-    let (answer, _) = calls.ready().await.unwrap().send_request(request, true).unwrap();
-    let answer = answer.await.unwrap();
+    let answer = calls.ready().await?.send_request(request, true)?.0.await?;
     let is_refused = answer.status() == 429 && answer.headers()["retry-after"] == "1";
     assert!(is_refused || answer.status().is_success(), "{answer:?}");
-    !is_refused
+    Ok(!is_refused)
 }
 
 async fn keep_calling(calls: SendRequest<Bytes>, flood: Arc<Flood>) {
     loop {
-        let count = if put(calls.clone()).await { &flood.served } else { &flood.refused };
+        let count = if put(calls.clone()).await.unwrap() { &flood.served } else { &flood.refused };
         count.fetch_add(1, Relaxed);
     }
 }
 
-/// Begins puts far faster than they are served, each of which is given up after a while. Most wait for a stream.
-async fn keep_giving_up(calls: SendRequest<Bytes>, flood: Arc<Flood>, calls_per_ms: usize) {
-    let (mut ticks, mut puts) = (interval(Duration::from_millis(1)), JoinSet::new());
+/// Begins puts far faster than they are served, each of which is given up after a while. Most wait for a stream. Those
+/// that a closing connection never sent count as refused.
+async fn keep_giving_up(address: SocketAddr, flood: Arc<Flood>, calls_per_ms: usize) {
+    let mut ticks = interval(Duration::from_millis(1));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
-        ticks.tick().await;
-        for _ in 0..calls_per_ms {
-            puts.spawn(timeout(Duration::from_millis(500), put(calls.clone())));
-        }
-        while let Some(ended) = puts.try_join_next() {
-            if let Ok(is_served) = ended.unwrap() {
+        let (calls, mut puts, mut is_open) = (connect(address).await, JoinSet::new(), true);
+        while is_open {
+            ticks.tick().await;
+            for _ in 0..calls_per_ms {
+                puts.spawn(timeout(Duration::from_millis(500), put(calls.clone())));
+            }
+            while let Some(ended) = puts.try_join_next() {
+                let Ok(answer) = ended.unwrap() else { continue };
+                let is_served = answer.unwrap_or_else(|error| {
+                    let is_unsent = error.reason() == Some(h2::Reason::REFUSED_STREAM);
+                    assert!(is_unsent || error.is_go_away() && error.is_remote(), "{error}");
+                    is_open &= is_unsent;
+                    false
+                });
                 if is_served { &flood.served } else { &flood.refused }.fetch_add(1, Relaxed);
             }
         }
@@ -116,12 +124,13 @@ async fn patient_callers_wait_and_a_flood_whose_callers_give_up_is_refused_alone
     assert_eq!(flood.refused.load(Relaxed), 0);
     assert!(beside_pipelines.unwrap().current_max_send_streams() > PIPELINES);
 
-    let (hasty, calls) = (Arc::new(Flood::default()), connect(node.address()).await);
-    callers.spawn(keep_giving_up(calls, Arc::clone(&hasty), 4));
+    let hasty = Arc::new(Flood::default());
+    callers.spawn(keep_giving_up(node.address(), Arc::clone(&hasty), 4));
     until("refusals", || hasty.refused.load(Relaxed) > 100).await;
     let (bystander, served) = (connect(node.address()).await, flood.served.load(Relaxed));
     for _ in 0..5 {
-        assert!(!join_all((0..16).map(|_| put(bystander.clone()))).await.contains(&false));
+        let puts = try_join_all((0..16).map(|_| put(bystander.clone())));
+        assert!(!puts.await.unwrap().contains(&false));
     }
     until("the flood to be served in part", || flood.served.load(Relaxed) > served + 1000).await;
     until("status to name the cause", || {
@@ -143,7 +152,7 @@ async fn a_queue_in_front_of_the_streams_of_a_calm_node_is_emptied_by_refusals()
     node.restart();
     disk.slow(Duration::from_millis(100));
     let (flood, mut callers) = (Arc::new(Flood::default()), JoinSet::new());
-    callers.spawn(keep_giving_up(connect(node.address()).await, Arc::clone(&flood), 5));
+    callers.spawn(keep_giving_up(node.address(), Arc::clone(&flood), 5));
     until("refusals", || flood.refused.load(Relaxed) > 100).await;
     let served = flood.served.load(Relaxed);
     until("the flood to be served in part", || flood.served.load(Relaxed) > served + 3000).await;

@@ -150,7 +150,7 @@ impl<T> Queue<T> {
             if self.overload.refuses((now - since) * 4 / 5, now) {
                 return Some((caller, None));
             }
-            let needed = self.took.min(LONGEST_WORK);
+            let needed = self.took.min(SLOWEST_WORK * 3 / 2);
             if self.overload.is_judged() && claim.deadline < now + needed {
                 self.overload.note_loss(claim.deadline - since, false, now);
                 return Some((caller, None));

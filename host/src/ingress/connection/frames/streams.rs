@@ -5,6 +5,7 @@
 //!
 //! A client that queues without a bound ends up sending each call just before its deadline, and resets it at once.
 //! Only refusals empty that queue. So after such resets the limit rises, and the calls beyond the share are refused.
+//! If the resets go on all the same, the connection has to go away.
 
 use std::{
     collections::BTreeMap,
@@ -32,6 +33,8 @@ const LEAST_CREDIT: usize = 16;
 /// The limit falls again after this time, because the callers may have become patient. Refusals go on for as long
 /// again, for the calls that were sent meanwhile.
 const REFUSING: Duration = Duration::from_secs(1);
+/// Refusals are in vain if the credit keeps running out for this long, with no longer pause than half of it.
+const IN_VAIN_AFTER: Duration = Duration::from_millis(150);
 /// The limit during refusals, in full shares.
 const REFUSING_SHARES: usize = 4;
 
@@ -83,6 +86,8 @@ pub(in crate::ingress::connection) struct Streams {
     credit: usize,
     /// When the credit was last used up, until the refusals end.
     lost_at: Option<Instant>,
+    /// When it began to run out without a pause.
+    losing_since: Instant,
 }
 
 impl Streams {
@@ -105,6 +110,7 @@ impl Streams {
             turn: None,
             credit: limit + LEAST_CREDIT,
             lost_at: None,
+            losing_since: Instant::now(),
         }
     }
 
@@ -189,7 +195,13 @@ impl Streams {
         let lost = self.open.get(&stream).map_or(2, |it| usize::from(!it.is_answering));
         self.credit = self.credit.saturating_sub(lost);
         if self.credit == 0 {
-            (self.credit, self.lost_at) = (LEAST_CREDIT, Some(Instant::now()));
+            let now = Instant::now();
+            if self.lost_at.replace(now).is_none_or(|before| now > before + IN_VAIN_AFTER / 2) {
+                self.losing_since = now;
+            } else if now > self.losing_since + IN_VAIN_AFTER {
+                self.share.note_flood();
+            }
+            self.credit = LEAST_CREDIT;
             self.share.set_refuses(true);
         }
     }
