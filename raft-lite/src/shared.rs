@@ -346,6 +346,11 @@ impl GroupShared {
         if self.halted().is_some() { Duration::ZERO } else { self.lag.at(self.applied(), now) }
     }
 
+    /// Whether it lacks an entry that its leader had applied when it first heard from one.
+    pub(crate) fn is_catching_up(&self) -> bool {
+        self.lag.is_catching_up(self.applied())
+    }
+
     /// The answer to a read whose index is applied.
     pub(crate) fn read_result(&self) -> Result<Index, RequestError> {
         let applied = self.applied();
@@ -494,11 +499,11 @@ mod tests {
         shared.hear_applied(Index(9), at(10));
         shared.hear_applied(Index(20), at(12));
         shared.state.advance(Index(8), &[]);
-        assert_eq!(shared.lag(at(15)), at(5));
+        assert_eq!((shared.lag(at(15)), shared.is_catching_up()), (at(5), true));
         shared.state.advance(Index(9), &[]);
         assert_eq!(shared.lag(at(15)), at(0));
         shared.hear_applied(Index(20), at(16));
-        assert_eq!(shared.lag(at(17)), at(1));
+        assert_eq!((shared.lag(at(17)), shared.is_catching_up()), (at(1), false));
     }
 
     /// The worker advertises each change that it takes as applied.

@@ -28,7 +28,7 @@ pub struct Rule {
 impl Rule {
     /// The direct path to a node: a relay was faster, or connections on it keep breaking.
     pub const PATH: Rule = Rule::new(1, 0, [5, 320]);
-    /// The link to a node, on any path: a connection broke although the node kept running.
+    /// The link to a node, on any path: a connection broke or stalled although the node kept running.
     pub const LINK: Rule = Rule::new(2, 120, [10, 40]);
     /// A node: most shards had no majority that it reached.
     pub const REACH: Rule = Rule::new(4, 10, [1, 4]);

@@ -35,6 +35,11 @@ impl MultiRaft {
         self.registry.with(group, |shared| shared.lag(self.clock.now())).unwrap_or_default()
     }
 
+    /// Whether this node's replica of a group has yet to apply what it missed before its start.
+    pub fn is_catching_up(&self, group: GroupId) -> bool {
+        self.registry.with(group, |shared| shared.is_catching_up()).unwrap_or(false)
+    }
+
     /// The replicas whose [lag](MultiRaft::lag) is at least `least`. Visits every group: not for a hot path.
     pub fn lags(&self, least: Duration) -> Vec<(GroupId, Duration)> {
         let now = self.clock.now();

@@ -103,6 +103,8 @@ pub(super) struct Lag {
     goal: AtomicU64,
     /// In nanoseconds of boot time.
     heard_at: AtomicU64,
+    /// The first goal since the replica started.
+    first_goal: OnceLock<Index>,
 }
 
 impl Lag {
@@ -111,7 +113,12 @@ impl Lag {
         if self.goal.load(Ordering::Relaxed) <= applied.0 {
             self.heard_at.store(now.as_nanos() as u64, Ordering::Relaxed);
             self.goal.store(leaders.0, Ordering::Release);
+            self.first_goal.get_or_init(|| leaders);
         }
+    }
+
+    pub(super) fn is_catching_up(&self, applied: Index) -> bool {
+        self.first_goal.get().is_some_and(|goal| applied < *goal)
     }
 
     pub(super) fn at(&self, applied: Index, now: BootTime) -> Duration {

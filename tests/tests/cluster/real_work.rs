@@ -57,6 +57,12 @@ async fn a_node_that_catches_up_forwards_its_reads_and_shows_its_lag() {
         let node = cluster.node(2);
         (node.is_listening() && node.http().get("/readyz").ok()?.status == 200).then_some(())
     });
+    wait_for("node3 to hear its leader", SOON, || {
+        let answer = cluster.request(2, "GET", "/readyz?verbose", "").json();
+        let state = &answer["unavailable_shards"][0]["state"];
+        assert!(state.is_string(), "a rolling restart would go on: {answer}");
+        (state == "lagging").then_some(())
+    });
     for _ in 0..40 {
         assert_eq!(cluster.request(2, "GET", "/kv/new", "").text(), "latest");
     }

@@ -166,6 +166,7 @@ impl Caller {
                     continue;
                 };
                 (won, lost) = (0, lost + 1);
+                self.peer.note_break(false);
                 // A link that keeps losing may never deliver the last answers.
                 if lost >= LOST_RACES && (self.peer.drain().await || lost > LOST_RACES) {
                     return relayed;
@@ -177,8 +178,15 @@ impl Caller {
     }
 
     async fn when_mended(&self) -> Connected {
+        // The change of path has delayed a keep-alive.
+        sleep(2 * TICK).await;
+        self.peer.latest.late.store(0, Relaxed);
         loop {
             next_beat(TICK).await;
+            if self.peer.latest.late.swap(0, Relaxed) > 0 {
+                // The relay is no better, so the fault lies with one of the two nodes.
+                self.peer.note_break(false);
+            }
             let direct = self.race(Duration::ZERO).await.ok().filter(|it| !it.is_relayed());
             match direct {
                 Some(_) if self.peer.avoids_direct_path() => {}

@@ -163,7 +163,7 @@ impl Peer {
         }
     }
 
-    /// Notes that a connection broke although the node kept running. If that keeps happening while the node
+    /// Notes that a connection broke or stalled although the node kept running. If that keeps happening while the node
     /// `was_answering`, the direct path has failed, whatever its probes say.
     pub(super) fn note_break(&self, was_answering: bool) {
         let now = Instant::now();

@@ -226,6 +226,9 @@ impl Readiness {
         if let Some(lag) = self.routing.lag_of(group) {
             return Some((LAGGING, format!("is {lag:.1?} behind its leader on this node")));
         }
+        if self.raft.is_catching_up(group) {
+            return Some((LAGGING, "is catching up on this node".to_owned()));
+        }
         why_frozen(shard.record())
             .or_else(|| why_closed(&self.routing, group))
             .map(|reason| (FROZEN, reason.to_owned()))

@@ -190,10 +190,9 @@ impl Streams {
         Ok(())
     }
 
-    /// A reset that comes after the whole answer also takes that answer back. The end of a watch or scan is no loss.
+    /// A reset after the start of an answer is no loss: it ends a watch, or the caller needs no body.
     fn note_reset(&mut self, stream: u32) {
-        let lost = self.open.get(&stream).map_or(2, |it| usize::from(!it.is_answering));
-        self.credit = self.credit.saturating_sub(lost);
+        self.credit -= usize::from(self.open.get(&stream).is_some_and(|it| !it.is_answering));
         if self.credit == 0 {
             let now = Instant::now();
             if self.lost_at.replace(now).is_none_or(|before| now > before + IN_VAIN_AFTER / 2) {
