@@ -5,6 +5,7 @@
 //! long it is then avoided, so a flapping link stays unused.
 
 use std::{
+    convert::Infallible,
     future::pending,
     pin::pin,
     sync::atomic::Ordering::Relaxed,
@@ -104,16 +105,39 @@ impl Caller {
 
     /// Resolves with a link that should replace the present one.
     pub(super) async fn better(&self, is_relayed: bool) -> Connected {
-        if is_relayed {
-            return self.when_mended().await;
-        }
-        let relayed = tokio::select! {
-            relayed = self.when_silent() => relayed,
-            relayed = self.when_lossy() => relayed,
-            relayed = self.when_avoided() => relayed,
+        let better = tokio::select! {
+            direct = self.when_mended(), if is_relayed => direct,
+            relayed = self.when_silent(), if !is_relayed => relayed,
+            relayed = self.when_lossy(), if !is_relayed => relayed,
+            relayed = self.when_avoided(), if !is_relayed => relayed,
+            never = self.count_stalls(is_relayed) => match never {},
         };
-        self.peer.path_record.lock().note(true, Instant::now());
-        relayed
+        self.peer.path_record.lock().note(!is_relayed, Instant::now());
+        better
+    }
+
+    /// Keep-alives come late on a busy node too. So they count against a link only beside other evidence: it is
+    /// relayed, or another link of either node is unsteady. Races miss a node that loses packets on all paths.
+    async fn count_stalls(&self, is_relayed: bool) -> Infallible {
+        // The change of path has delayed a keep-alive.
+        sleep(2 * TICK).await;
+        let mut seen = self.peer.latest.late.load(Relaxed);
+        loop {
+            self.when_late(&mut seen).await;
+            let network = self.network.upgrade();
+            if is_relayed || network.is_some_and(|it| it.has_unsteady_link_beside(&self.peer)) {
+                self.peer.note_break(false);
+            }
+        }
+    }
+
+    /// Resolves when more keep-alives have come late than were `seen`.
+    async fn when_late(&self, seen: &mut u64) {
+        let before = *seen;
+        while *seen == before {
+            next_beat(TICK).await;
+            *seen = self.peer.latest.late.load(Relaxed);
+        }
     }
 
     async fn when_silent(&self) -> Connected {
@@ -151,11 +175,9 @@ impl Caller {
         let Some(trials) = self.network.upgrade().map(|network| network.trials.clone()) else {
             return pending().await;
         };
+        let mut seen = self.peer.latest.late.load(Relaxed);
         loop {
-            next_beat(TICK).await;
-            if self.peer.latest.late.swap(0, Relaxed) == 0 {
-                continue;
-            }
+            self.when_late(&mut seen).await;
             // One link at a time, because all keep-alives are late on a busy node.
             let turn = trials.lock().await;
             let (mut won, mut lost) = (0, 0);
@@ -178,15 +200,8 @@ impl Caller {
     }
 
     async fn when_mended(&self) -> Connected {
-        // The change of path has delayed a keep-alive.
-        sleep(2 * TICK).await;
-        self.peer.latest.late.store(0, Relaxed);
         loop {
             next_beat(TICK).await;
-            if self.peer.latest.late.swap(0, Relaxed) > 0 {
-                // The relay is no better, so the fault lies with one of the two nodes.
-                self.peer.note_break(false);
-            }
             let direct = self.race(Duration::ZERO).await.ok().filter(|it| !it.is_relayed());
             match direct {
                 Some(_) if self.peer.avoids_direct_path() => {}

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use raft_lite::{GroupId, NodeId, RaftMessage};
 use tokio::sync::Notify;
 
-use super::{Network, link::TICK};
+use super::{Network, Peer, link::TICK};
 
 /// The most broken links that a node names.
 const MAX_BROKEN_LINKS: usize = 64;
@@ -181,6 +181,15 @@ impl Network {
         let peers = self.peers.read();
         peers.get(&node).is_some_and(|peer| peer.is_flapping())
             && 2 * peers.values().filter(|peer| peer.is_flapping()).count() <= peers.len()
+    }
+
+    /// Whether this node's link to a third node is unsteady, or a third node's link to `peer`.
+    pub(super) fn has_unsteady_link_beside(&self, peer: &Peer) -> bool {
+        let (node, peers) = (&peer.config.node_id, self.peers.read());
+        peers.values().filter(|third| third.config.node_id != *node).any(|third| {
+            third.is_unsteady()
+                || third.vitals().is_some_and(|its| its.unsteady_links.contains(node))
+        })
     }
 
     /// The number of this node's newest log write.
