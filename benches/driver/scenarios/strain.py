@@ -84,7 +84,7 @@ def goodput(bench: Bench, name: str, cluster: Cluster, flags: list[object], call
         seconds = max(bench.options.duration, 4 * patience)
         found = load.Load(cluster, seconds, [*flags, *open_loop]).finish(may_stall=True)
         served, failed = found["rate"] or 0, (found["errors"] or 0) / seconds
-        figures = {"capacity": capacity, "share": served / capacity, "sent": (served + failed) / capacity}
+        figures: Figures = {"capacity": capacity, "share": served / capacity, "sent": (served + failed) / capacity}
         bench.record((name, f"{times} times"), figures)
         raftkv.wait_until_serving(cluster)
 
@@ -134,20 +134,22 @@ def describe(results: Results) -> Section:
         "goodput, % of capacity": figure("share", unit=0.01),
     }
     megabits = LINK_BYTES_PER_SECOND * 8 / 1e6
-    return [
+    fault_method = (
         f"Three nodes lead one shard each. Requests go over HTTP for {results.options.duration:g} s, without retries, "
         f"and fail after {PATIENCE_SECONDS} s; rounds: {results.options.rounds}. *Catching up* sends gets to a node "
         f"that has missed {MISSED_VALUES * LARGE_BYTES / 1e6:.0f} MB, from the moment that it is ready, while each "
         f"node sends {megabits / 4:g} Mbit/s. The aim is no failure after 3 s. *Large packets* sends puts of 4 kB to "
-        f"all nodes, while one link stalls at anything above {PACKET_BYTES:,} bytes. The aim is no failure after 10 s.",
-        grid(results, faults, of_faults, text_columns=1),
+        f"all nodes, while one link stalls at anything above {PACKET_BYTES:,} bytes. The aim is no failure after 10 s."
+    )
+    flood_method = (
         "Puts are offered at a multiple of the rate of a closed loop, and the aim is a goodput of 80 %. With *full "
         f"links* each node sends {megabits:g} Mbit/s, and the client library puts 64 KiB with a deadline of 10 s. In "
         "the other rows the nodes share one core, the load has the rest, and small puts have a deadline of "
         f"{PATIENCE_SECONDS} s. *Ended* counts answers, refusals and timeouts; it is below the offered rate if the "
-        "load's own cores are full.",
-        grid(results, floods, of_floods),
-    ]
+        "load's own cores are full."
+    )
+    first = [fault_method, grid(results, faults, of_faults, text_columns=1)]
+    return [*first, flood_method, grid(results, floods, of_floods)]
 
 
 SCENARIO = Scenario(
