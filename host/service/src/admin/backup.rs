@@ -103,7 +103,8 @@ impl BackupFront {
         request: v1::ReadShardRequest,
     ) -> Result<ShardStream, ServiceError> {
         let (_, slot, route) = self.locate(split_mail_mark(request.slot).0)?;
-        if self.routing.is_elsewhere(&route) {
+        // A backup is not forwarded, so a replica that lags has to serve it.
+        if self.routing.is_elsewhere(&route) && !self.routing.has_working_replica(route.group) {
             return Err(self.refusal_without_replica(&route).await);
         }
         let place = self.long_read()?;

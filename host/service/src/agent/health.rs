@@ -4,7 +4,7 @@
 //! |---|---|
 //! | the disk of the log hangs | counts as down, unless most others' hang too |
 //! | the disk of the database hangs, or any is nearly full | counts as down if its groups can do without it |
-//! | the disk of the log is slow | hands its leaderships over, and forwards all reads |
+//! | the disk of the log is slow | hands its leaderships over |
 //! | a replica lags | forwards that shard's reads |
 //! | its reach: most shards have no steady majority | is not ready, and hands its leaderships over |
 
@@ -110,10 +110,7 @@ impl Health {
         let vitals = self.with_disks(vitals, &mut records.disks, &others, before.is_down);
         let (lagging, lag) = records.lags.note(self.lagging_replicas(), now);
         let lagging_replicas = lagging.len() as u64;
-        self.routing.avoid_replicas(match vitals.is_slow {
-            true => BTreeSet::from_iter(self.raft.groups()),
-            false => lagging,
-        });
+        self.routing.avoid_replicas(lagging);
         let lacks_reach = !vitals.is_down && self.lacks_majorities(before, others);
         let is_cut_off = records.reach.note(lacks_reach, now);
         Vitals { is_cut_off, lagging_replicas, lag_ms: lag.as_millis() as u64, ..vitals }
