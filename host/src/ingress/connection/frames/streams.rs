@@ -9,7 +9,7 @@
 
 use std::{
     collections::BTreeMap,
-    io,
+    io, mem,
     sync::{
         Arc, Weak,
         atomic::{AtomicUsize, Ordering::Relaxed},
@@ -33,7 +33,8 @@ const LEAST_CREDIT: usize = 16;
 /// The limit falls again after this time, because the callers may have become patient. Refusals go on for as long
 /// again, for the calls that were sent meanwhile.
 const REFUSING: Duration = Duration::from_secs(1);
-/// Refusals are in vain if the credit keeps running out for this long, with no longer pause than half of it.
+/// Refusals are in vain if the credit keeps running out for this long, with no longer pause than half of it. A wait
+/// for a turn is no pause: the resets pile up unread, and the refusals come too late for the callers.
 const IN_VAIN_AFTER: Duration = Duration::from_millis(150);
 /// The limit during refusals, in full shares.
 const REFUSING_SHARES: usize = 4;
@@ -82,7 +83,10 @@ pub(in crate::ingress::connection) struct Streams {
     newest: u32,
     /// The streams that were opened since the last turn, or since there was nothing to read.
     burst: usize,
-    turn: Option<JoinHandle<()>>,
+    /// The turn that it waits for, and since when.
+    turn: Option<(JoinHandle<()>, Instant)>,
+    /// Its waits for turns since the credit was last used up.
+    unread_for: Duration,
     credit: usize,
     /// When the credit was last used up, until the refusals end.
     lost_at: Option<Instant>,
@@ -108,6 +112,7 @@ impl Streams {
             newest: 0,
             burst: 0,
             turn: None,
+            unread_for: Duration::ZERO,
             credit: limit + LEAST_CREDIT,
             lost_at: None,
             losing_since: Instant::now(),
@@ -156,11 +161,12 @@ impl Streams {
     /// Ready when the connection may be read.
     pub(super) fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if self.turn.is_none() {
-            self.turn = self.share.turn_after(self.burst);
+            self.turn = self.share.turn_after(self.burst).map(|turn| (turn, Instant::now()));
         }
-        if let Some(turn) = &mut self.turn {
+        if let Some((turn, since)) = &mut self.turn {
             // It fails only if the runtime shuts down.
             let _ = ready!(turn.poll_unpin(context));
+            self.unread_for += since.elapsed();
             (self.turn, self.burst) = (None, 0);
         }
         Poll::Ready(())
@@ -194,8 +200,9 @@ impl Streams {
     fn note_reset(&mut self, stream: u32) {
         self.credit -= usize::from(self.open.get(&stream).is_some_and(|it| !it.is_answering));
         if self.credit == 0 {
-            let now = Instant::now();
-            if self.lost_at.replace(now).is_none_or(|before| now > before + IN_VAIN_AFTER / 2) {
+            let (now, pause) =
+                (Instant::now(), mem::take(&mut self.unread_for) + IN_VAIN_AFTER / 2);
+            if self.lost_at.replace(now).is_none_or(|before| now > before + pause) {
                 self.losing_since = now;
             } else if now > self.losing_since + IN_VAIN_AFTER {
                 self.share.note_flood();
@@ -216,7 +223,7 @@ impl Streams {
             self.note_reset(head.stream);
         }
         let Some(stream) = self.open.get_mut(&head.stream) else { return };
-        if answers && !std::mem::replace(&mut stream.is_answering, true) {
+        if answers && !mem::replace(&mut stream.is_answering, true) {
             let most = self.share.lowered().unwrap_or(self.share.full()) + LEAST_CREDIT;
             (self.answering, self.credit) = (self.answering + 1, most.min(self.credit + 1));
         }
