@@ -74,9 +74,10 @@ async fn keep_giving_up(address: SocketAddr, flood: Arc<Flood>, calls_per_ms: us
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         let (calls, mut puts, mut is_open) = (connect(address).await, JoinSet::new(), true);
-        while is_open {
+        // The first call that a closing connection fails is seldom the last.
+        while is_open || !puts.is_empty() {
             ticks.tick().await;
-            for _ in 0..calls_per_ms {
+            for _ in 0..calls_per_ms * usize::from(is_open) {
                 puts.spawn(timeout(Duration::from_millis(500), put(calls.clone())));
             }
             while let Some(ended) = puts.try_join_next() {
