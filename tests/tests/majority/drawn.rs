@@ -2,9 +2,6 @@
 //!
 //! *Invariant:* [`SETTLED_AFTER`] a fault began, each request through a ready node succeeds without a retry, the other
 //! two nodes are ready, `status` names node1, and the leaders stay.
-//!
-//! Random loss of packets is not drawn: the node does not yet meet the invariant if all its links lose them. The row
-//! `lossy_link` covers one such link.
 
 use std::{
     io,
@@ -47,6 +44,7 @@ enum Resource {
 #[derive(Clone, Copy, Debug)]
 enum Harm {
     Cut,
+    Lossy,
     StallsAbove(usize),
 }
 
@@ -62,7 +60,7 @@ pub struct Fault {
 impl Fault {
     pub fn draw(random: &mut StdRng) -> Self {
         let size = random.random_range(1400..9000);
-        let harm = *[Harm::Cut, Harm::StallsAbove(size)].choose(random).unwrap();
+        let harm = *[Harm::Cut, Harm::Lossy, Harm::StallsAbove(size)].choose(random).unwrap();
         let (outward, inward) =
             *[(true, true), (true, false), (false, true)].choose(random).unwrap();
         let links = Resource::Links { outward, inward, others: random.random_range(1..=2), harm };
@@ -111,6 +109,7 @@ impl Harm {
     fn strike(self, link: &Proxy) {
         match self {
             Harm::Cut => link.cut(),
+            Harm::Lossy => link.lose_packets(),
             Harm::StallsAbove(bytes) => link.stall_above(bytes),
         }
     }
