@@ -15,6 +15,8 @@ use std::{
 const APART: Duration = Duration::from_millis(400);
 /// The next hold is the shortest again after a part has worked for this long.
 const FORGIVEN_AFTER: Duration = Duration::from_mins(16);
+/// A part is on probation for this long after the last failure that met its rule.
+const PROBATION: Duration = Duration::from_mins(2);
 
 /// When one kind of part is failing, and for how long.
 #[derive(Clone, Copy, Debug)]
@@ -26,10 +28,14 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// The direct path to a node: a relay was faster, or connections on it keep breaking.
-    pub const PATH: Rule = Rule::new(1, 0, [5, 320]);
-    /// The link to a node, on any path: a connection broke or stalled although the node kept running.
+    /// The direct path to a node: a relay was faster, or connections on it keep breaking or stalling. The shortest
+    /// hold spans so many races that a path which loses packets at intervals does not win them all.
+    pub const PATH: Rule = Rule::new(1, 0, [10, 320]);
+    /// The link to a node, on any path: a connection broke although the node kept running.
     pub const LINK: Rule = Rule::new(2, 120, [10, 40]);
+    /// The same link: the network held up a connection. Only keep-alives show that, so the hold has to outlast
+    /// the gaps between the few that are hit.
+    pub const STALLS: Rule = Rule::new(3, 20, [30, 40]);
     /// A node: most shards had no majority that it reached.
     pub const REACH: Rule = Rule::new(4, 10, [1, 4]);
     /// A replica: it was behind its leader by more than an election timeout.
@@ -92,14 +98,14 @@ impl TrackRecord {
         self.held = Some((now, hold));
     }
 
-    /// Whether the part is to be avoided and named.
+    /// Whether the cluster avoids the part, and `status` names it.
     pub fn is_failing(&self, now: Instant) -> bool {
         self.held.is_some_and(|(at, hold)| now < at + hold)
     }
 
-    /// Whether the part is failing, or one more failure would make it fail again.
+    /// Whether the part is failing, or was lately.
     pub fn is_on_probation(&self, now: Instant) -> bool {
-        self.held.is_some_and(|(at, hold)| now < at + hold.max(self.rule.within))
+        self.held.is_some_and(|(at, hold)| now < at + hold.max(PROBATION))
     }
 
     /// Whether no earlier hold counts any more.

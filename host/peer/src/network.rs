@@ -183,7 +183,7 @@ pub struct PeerStatus {
     pub connected: bool,
     /// Whether that connection leads through a third node.
     pub is_relayed: bool,
-    /// Whether the connections to it keep breaking.
+    /// Whether the connections to it keep breaking or stalling.
     pub is_unsteady: bool,
     /// Raft messages dropped because the queue was full or disconnected.
     pub dropped_messages: u64,

@@ -174,7 +174,9 @@ impl Caller {
             tell_folders(frame);
             to.sent.count(frame, messages);
         });
-        link::run(Side::Caller, link.reader.noting(heard), outbox, move |frame: PeerFrame| {
+        let stalled = Arc::clone(peer);
+        let reader = link.reader.noting(heard).on_stall(move || stalled.note_stall());
+        link::run(Side::Caller, reader, outbox, move |frame: PeerFrame| {
             // Answers hold no Raft messages, so even a replaced folder may use them.
             memory.hear(&peer.config.node_id, frame.folders);
             for response in frame.responses {

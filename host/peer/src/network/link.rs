@@ -6,10 +6,11 @@
 //!
 //! An empty frame is a keep-alive. The caller sends one at each tick, and the callee only if bytes
 //! have arrived since its last tick. So the caller notices a loss in either direction. The callee's
-//! keep-alives carry its [vitals](super::vitals).
+//! keep-alives carry its [vitals](super::vitals), and show the caller the link's [`stalls`].
 
 mod frames;
 mod messages;
+mod stalls;
 mod stream;
 
 use std::{

@@ -1,11 +1,10 @@
 //! Chooses between the direct path to a node and one through a [relay](super::relay).
 //!
 //! The direct path fails if new links on it lose a race against links through a relay, or if its connections keep
-//! breaking. A node that is slow or paused delays both sides of a race alike. The path's track record says for how
-//! long it is then avoided, so a flapping link stays unused.
+//! breaking or stalling. A node that is slow or paused delays both sides of a race alike. The path's track record
+//! says for how long it is then avoided, so a flapping link stays unused.
 
 use std::{
-    convert::Infallible,
     future::pending,
     pin::pin,
     sync::atomic::Ordering::Relaxed,
@@ -26,8 +25,6 @@ use super::{
 
 /// A relay wins only by this much, which is less than one lost packet costs.
 const MARGIN: Duration = Duration::from_millis(150);
-/// A new connection waits this long for the direct path before it asks any relay.
-const HEAD_START: Duration = Duration::from_millis(300);
 /// Silent ticks after which a direct link has to race.
 const SILENT_TICKS: u32 = 2;
 /// A late keep-alive starts a trial of races. The direct link passes once it wins `WON_RACES` in a row, and a
@@ -36,6 +33,25 @@ const WON_RACES: u32 = 10;
 const LOST_RACES: u32 = 3;
 /// The time between two trials of one link.
 const TRIAL_EVERY: Duration = Duration::from_secs(10);
+
+/// The advantages of the direct path in a race.
+#[derive(Clone, Copy)]
+struct Terms {
+    /// No relay is asked for this long.
+    head_start: Duration,
+    /// A relay has to win by this much.
+    margin: Duration,
+}
+
+impl Terms {
+    /// There is no link.
+    const FIRST: Terms = Terms { head_start: Duration::from_millis(300), margin: MARGIN };
+    /// The direct path is in use.
+    const LEAVING: Terms = Terms { head_start: Duration::ZERO, margin: MARGIN };
+    /// A relay is in use. One lost packet has to lose the race, even against a relay that is busy.
+    const RETURNING: Terms =
+        Terms { head_start: Duration::ZERO, margin: Duration::from_millis(50) };
+}
 
 /// Resolves when a link has been silent for [`SILENT_TICKS`].
 pub(super) async fn silence(link: &Latest) {
@@ -50,7 +66,7 @@ pub(super) async fn silence(link: &Latest) {
 impl Caller {
     /// A link on the best path, or the failure of the direct one.
     pub(super) async fn find(&self) -> Result<Connected, Status> {
-        let found = self.race(HEAD_START).await;
+        let found = self.race(Terms::FIRST).await;
         self.peer
             .path_record
             .lock()
@@ -58,11 +74,11 @@ impl Caller {
         found
     }
 
-    async fn race(&self, head_start: Duration) -> Result<Connected, Status> {
+    async fn race(&self, terms: Terms) -> Result<Connected, Status> {
         let dial = || self.connect(Path::new(self.peer.config.dial.clone(), None));
         let mut direct = pin!(dial());
         let relayed = async {
-            sleep(head_start).await;
+            sleep(terms.head_start).await;
             loop {
                 // A relay may come up while the direct path hangs.
                 match self.through_relay().await {
@@ -82,7 +98,7 @@ impl Caller {
                 }
                 first => return first,
             },
-            relayed = relayed => (relayed, timeout(MARGIN, direct).await),
+            relayed = relayed => (relayed, timeout(terms.margin, direct).await),
         };
         Ok(late.ok().and_then(Result::ok).unwrap_or(relayed))
     }
@@ -100,44 +116,21 @@ impl Caller {
         if self.network.upgrade()?.relays_to(&self.peer).is_empty() {
             return None;
         }
-        self.race(Duration::ZERO).await.ok().filter(Connected::is_relayed)
+        self.race(Terms::LEAVING).await.ok().filter(Connected::is_relayed)
     }
 
     /// Resolves with a link that should replace the present one.
     pub(super) async fn better(&self, is_relayed: bool) -> Connected {
-        let better = tokio::select! {
-            direct = self.when_mended(), if is_relayed => direct,
-            relayed = self.when_silent(), if !is_relayed => relayed,
-            relayed = self.when_lossy(), if !is_relayed => relayed,
-            relayed = self.when_avoided(), if !is_relayed => relayed,
-            never = self.count_stalls(is_relayed) => match never {},
+        if is_relayed {
+            return self.when_mended().await;
+        }
+        let relayed = tokio::select! {
+            relayed = self.when_silent() => relayed,
+            relayed = self.when_lossy() => relayed,
+            relayed = self.when_avoided() => relayed,
         };
-        self.peer.path_record.lock().note(!is_relayed, Instant::now());
-        better
-    }
-
-    /// Keep-alives come late on a busy node too. So they count against a link only beside other evidence: it is
-    /// relayed, or another link of either node is unsteady. Races miss a node that loses packets on all paths.
-    async fn count_stalls(&self, is_relayed: bool) -> Infallible {
-        // The change of path has delayed a keep-alive.
-        sleep(2 * TICK).await;
-        let mut seen = self.peer.latest.late.load(Relaxed);
-        loop {
-            self.when_late(&mut seen).await;
-            let network = self.network.upgrade();
-            if is_relayed || network.is_some_and(|it| it.has_unsteady_link_beside(&self.peer)) {
-                self.peer.note_break(false);
-            }
-        }
-    }
-
-    /// Resolves when more keep-alives have come late than were `seen`.
-    async fn when_late(&self, seen: &mut u64) {
-        let before = *seen;
-        while *seen == before {
-            next_beat(TICK).await;
-            *seen = self.peer.latest.late.load(Relaxed);
-        }
+        self.peer.path_record.lock().note(true, Instant::now());
+        relayed
     }
 
     async fn when_silent(&self) -> Connected {
@@ -157,7 +150,7 @@ impl Caller {
         }
     }
 
-    /// Leaves a path that wins its races, and yet breaks the connections that carry real work.
+    /// Leaves a path that wins its races, and yet breaks or stalls the connections that carry real work.
     async fn when_avoided(&self) -> Connected {
         loop {
             if self.peer.avoids_direct_path()
@@ -175,9 +168,11 @@ impl Caller {
         let Some(trials) = self.network.upgrade().map(|network| network.trials.clone()) else {
             return pending().await;
         };
-        let mut seen = self.peer.latest.late.load(Relaxed);
         loop {
-            self.when_late(&mut seen).await;
+            next_beat(TICK).await;
+            if self.peer.latest.late.swap(0, Relaxed) == 0 {
+                continue;
+            }
             // One link at a time, because all keep-alives are late on a busy node.
             let turn = trials.lock().await;
             let (mut won, mut lost) = (0, 0);
@@ -188,7 +183,7 @@ impl Caller {
                     continue;
                 };
                 (won, lost) = (0, lost + 1);
-                self.peer.note_break(false);
+                self.peer.note_stall();
                 // A link that keeps losing may never deliver the last answers.
                 if lost >= LOST_RACES && (self.peer.drain().await || lost > LOST_RACES) {
                     return relayed;
@@ -202,7 +197,7 @@ impl Caller {
     async fn when_mended(&self) -> Connected {
         loop {
             next_beat(TICK).await;
-            let direct = self.race(Duration::ZERO).await.ok().filter(|it| !it.is_relayed());
+            let direct = self.race(Terms::RETURNING).await.ok().filter(|it| !it.is_relayed());
             match direct {
                 Some(_) if self.peer.avoids_direct_path() => {}
                 Some(direct) if self.peer.drain().await => return direct,

@@ -61,7 +61,9 @@ pub(super) struct Peer {
     /// Which start of the node was reached last.
     start: AtomicU64,
     /// The connections to that start which broke, on any path.
-    pub(super) link_record: Mutex<TrackRecord>,
+    link_record: Mutex<TrackRecord>,
+    /// The stalls of those connections.
+    stall_record: Mutex<TrackRecord>,
     /// The failures of the direct path.
     pub(super) path_record: Mutex<TrackRecord>,
 }
@@ -104,6 +106,7 @@ impl Peer {
             disconnected_at: Mutex::new(Instant::now()),
             start: AtomicU64::new(0),
             link_record: Mutex::new(TrackRecord::new(Rule::LINK)),
+            stall_record: Mutex::new(TrackRecord::new(Rule::STALLS)),
             path_record: Mutex::new(TrackRecord::new(Rule::PATH)),
         }
     }
@@ -159,27 +162,40 @@ impl Peer {
             self.note_break(self.disconnected_at.lock().elapsed() < REPLACED_WITHIN);
         } else {
             *self.link_record.lock() = TrackRecord::new(Rule::LINK);
+            *self.stall_record.lock() = TrackRecord::new(Rule::STALLS);
             self.latest.forget();
         }
     }
 
-    /// Notes that a connection broke or stalled although the node kept running. If that keeps happening while the node
+    /// Notes that a connection broke although the node kept running. If that keeps happening while the node
     /// `was_answering`, the direct path has failed, whatever its probes say.
     pub(super) fn note_break(&self, was_answering: bool) {
-        let now = Instant::now();
-        let keeps_breaking = self.link_record.lock().note(true, now);
-        let was_direct = self.path.lock().relay.is_none();
-        self.path_record.lock().note(keeps_breaking && was_answering && was_direct, now);
+        self.note_failure(&self.link_record, was_answering);
     }
 
-    /// Whether its connections keep breaking.
+    /// Notes that the network held up a connection while both nodes ran. If that keeps happening, the direct path
+    /// has failed too.
+    pub(super) fn note_stall(&self) {
+        self.note_failure(&self.stall_record, true);
+    }
+
+    fn note_failure(&self, record: &Mutex<TrackRecord>, blames_path: bool) {
+        let now = Instant::now();
+        let keeps_failing = record.lock().note(true, now);
+        let was_direct = self.path.lock().relay.is_none();
+        self.path_record.lock().note(keeps_failing && blames_path && was_direct, now);
+    }
+
+    /// Whether its connections keep breaking or stalling.
     pub(super) fn is_unsteady(&self) -> bool {
-        self.link_record.lock().is_failing(Instant::now())
+        let now = Instant::now();
+        [&self.link_record, &self.stall_record].iter().any(|it| it.lock().is_failing(now))
     }
 
     /// Whether it has been unsteady lately.
     pub(super) fn is_flapping(&self) -> bool {
-        self.link_record.lock().is_on_probation(Instant::now())
+        let now = Instant::now();
+        [&self.link_record, &self.stall_record].iter().any(|it| it.lock().is_on_probation(now))
     }
 
     /// Whether a relay is better than the direct path for now.

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use raft_lite::{GroupId, NodeId, RaftMessage};
 use tokio::sync::Notify;
 
-use super::{Network, Peer, link::TICK};
+use super::{Network, link::TICK};
 
 /// The most broken links that a node names.
 const MAX_BROKEN_LINKS: usize = 64;
@@ -54,7 +54,7 @@ pub struct Vitals {
     /// It enforces the users and grants of this version of the cluster's state.
     #[prost(uint64, tag = "10")]
     pub confirmed_version: u64,
-    /// The nodes whose connections from this one keep breaking.
+    /// The nodes whose connections from this one keep breaking or stalling.
     #[prost(string, repeated, tag = "11")]
     pub unsteady_links: Vec<String>,
     /// Most shards have no majority that it reaches steadily.
@@ -72,6 +72,9 @@ pub struct Vitals {
     /// The endpoints whose calls from this node keep failing.
     #[prost(string, repeated, tag = "16")]
     pub failing_endpoints: Vec<String>,
+    /// When it sent this keep-alive, counted from the start of the connection. Release 0.3.0 does not say.
+    #[prost(uint64, optional, tag = "17")]
+    pub sent_ms: Option<u64>,
 }
 
 /// The latest vitals of one node.
@@ -181,15 +184,6 @@ impl Network {
         let peers = self.peers.read();
         peers.get(&node).is_some_and(|peer| peer.is_flapping())
             && 2 * peers.values().filter(|peer| peer.is_flapping()).count() <= peers.len()
-    }
-
-    /// Whether this node's link to a third node is unsteady, or a third node's link to `peer`.
-    pub(super) fn has_unsteady_link_beside(&self, peer: &Peer) -> bool {
-        let (node, peers) = (&peer.config.node_id, self.peers.read());
-        peers.values().filter(|third| third.config.node_id != *node).any(|third| {
-            third.is_unsteady()
-                || third.vitals().is_some_and(|its| its.unsteady_links.contains(node))
-        })
     }
 
     /// The number of this node's newest log write.

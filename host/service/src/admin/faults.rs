@@ -150,8 +150,8 @@ const RELAYED: LinkFault = LinkFault(
 );
 const UNSTEADY: LinkFault = LinkFault(
     "unsteady",
-    "repeatedly lost the connection to",
-    "Check that node for pauses, and the network for flapping links and limits on sizes.",
+    "repeatedly lost packets or the connection to",
+    "Check that node for pauses, and the network for packet loss, flapping links and size limits.",
 );
 
 /// At most one of each kind for each node, with the nodes whose links to it have that fault.

@@ -160,11 +160,14 @@ impl Health {
 
     /// Whether most shards have no majority among this node and those that it reaches and hears steadily.
     fn lacks_majorities(&self, own: &Vitals, mut others: BTreeMap<String, Vitals>) -> bool {
-        others.retain(|node, its| !its.is_down && !self.raft.is_silent(node_number(node)));
-        let steady = reach::steady((&self.info.node_id, own), &others).into_iter();
+        let (me, copy) = (&self.info.node_id, self.meta.copy().clone());
+        others.retain(|node, its| its.is_down || !self.raft.is_silent(node_number(node)));
+        let unheard = copy.nodes.keys().filter(|node| *node != me && !others.contains_key(*node));
+        let unheard = Vec::from_iter(unheard);
+        others.retain(|_, its| !its.is_down);
+        let steady = reach::steady((me, own), &others, &unheard).into_iter();
         let able = steady.map(|node| node_number(node)).chain([self.info.number]);
         let able = BTreeSet::from_iter(able);
-        let copy = self.meta.copy().clone();
         able.len() < copy.nodes.len() && {
             let lacking = copy.user_shards().filter(|shard| !has_majority(shard, &able)).count();
             2 * lacking > copy.user_shards().count()

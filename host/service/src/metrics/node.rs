@@ -118,7 +118,7 @@ pub struct PeerFigures {
     pub is_connected: bool,
     /// Whether that connection leads through a third node.
     pub is_relayed: bool,
-    /// Whether the connections to it keep breaking.
+    /// Whether the connections to it keep breaking or stalling.
     pub is_unsteady: bool,
     /// Raft messages to it that were dropped.
     pub dropped_messages: u64,
@@ -319,7 +319,7 @@ impl NodeFigures {
         each(page.gauge("raftkv_peer_connected", help), |peer| u64::from(peer.is_connected));
         let help = "1 if the node is reached only through a third one";
         each(page.gauge("raftkv_peer_relayed", help), |peer| u64::from(peer.is_relayed));
-        let help = "1 if the connections to the node keep breaking although it runs";
+        let help = "1 if the connections to the node keep breaking or stalling although it runs";
         each(page.gauge("raftkv_peer_unsteady", help), |peer| u64::from(peer.is_unsteady));
         let help = "Raft messages to the node that were dropped: no connection, or a full queue";
         let dropped = page.counter("raftkv_peer_dropped_messages_total", help);

@@ -9,16 +9,18 @@
 use std::{
     io, mem,
     sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
 };
 
 use bytes::Bytes;
 use prost::Message;
 use raft_kv_proto::{decode_message, encode_message, v1::PeerFrame};
-use tokio::task::yield_now;
+use tokio::{task::yield_now, time::Instant};
 use tonic::Status;
 
 use super::{
     LINK_PREFACE, Messages, broken,
+    stalls::Stalls,
     stream::{Incoming, Outgoing},
 };
 use crate::network::{MAX_FRAME_BYTES, PROTOCOL, RELAY_PREFACE, Vitals, vitals::Latest};
@@ -39,6 +41,7 @@ const VITALS_KEY: u8 = (8 << 3) | 2;
 pub(in crate::network) struct FrameReader {
     pub(super) incoming: Incoming,
     theirs: Arc<Latest>,
+    stalls: Option<Stalls>,
     buffer: Vec<u8>,
     /// Bytes at the start of the buffer that are parsed.
     parsed: usize,
@@ -48,7 +51,7 @@ impl FrameReader {
     pub(super) fn new(first: &[u8], incoming: Incoming) -> Self {
         let mut buffer = Vec::with_capacity(BUFFER_BYTES);
         buffer.extend_from_slice(first);
-        FrameReader { incoming, theirs: Arc::default(), buffer, parsed: 0 }
+        FrameReader { incoming, theirs: Arc::default(), stalls: None, buffer, parsed: 0 }
     }
 
     /// Has the other side's vitals noted there.
@@ -56,10 +59,20 @@ impl FrameReader {
         FrameReader { theirs: Arc::clone(theirs), ..self }
     }
 
+    /// Has `report` called for each keep-alive that the network has held up.
+    pub(in crate::network) fn on_stall(self, report: impl Fn() + Send + Sync + 'static) -> Self {
+        FrameReader { stalls: Some(Stalls::new(report)), ..self }
+    }
+
     /// Waits for more bytes. All whole frames must have been taken.
     pub(super) async fn fill(&mut self) -> Result<(), Status> {
         self.drop_parsed();
-        match self.incoming.read(&mut self.buffer).await.map_err(broken)? {
+        let reading = self.incoming.read(&mut self.buffer);
+        let read = match &mut self.stalls {
+            Some(stalls) => stalls.watch(reading).await,
+            None => reading.await,
+        };
+        match read.map_err(broken)? {
             0 => Err(Status::unavailable("it ended the call")),
             _ => {
                 self.theirs.reads.fetch_add(1, Relaxed);
@@ -103,7 +116,11 @@ impl FrameReader {
             }
             if let [VITALS_KEY, vitals @ ..] = &encoded[..] {
                 let vitals = Vitals::decode_length_delimited(vitals);
-                self.theirs.set(vitals.map_err(|error| Status::internal(error.to_string()))?);
+                let vitals = vitals.map_err(|error| Status::internal(error.to_string()))?;
+                if let (Some(stalls), Some(sent_ms)) = (&mut self.stalls, vitals.sent_ms) {
+                    stalls.note(Duration::from_millis(sent_ms), Instant::now());
+                }
+                self.theirs.set(vitals);
                 continue;
             }
             let frame: PeerFrame = decode_message(encoded)?;
@@ -164,6 +181,7 @@ fn oversized(prefix: [u8; LENGTH_BYTES], most_bytes: usize) -> Status {
 pub(in crate::network) struct FrameWriter {
     pub(super) outgoing: Outgoing,
     own: Arc<Latest>,
+    opened: Instant,
     buffer: Vec<u8>,
     /// Bytes at the start of the buffer that are sent.
     sent: usize,
@@ -171,7 +189,13 @@ pub(in crate::network) struct FrameWriter {
 
 impl FrameWriter {
     pub(super) fn new(outgoing: Outgoing) -> Self {
-        FrameWriter { outgoing, own: Arc::default(), buffer: Vec::new(), sent: 0 }
+        FrameWriter {
+            outgoing,
+            own: Arc::default(),
+            opened: Instant::now(),
+            buffer: Vec::new(),
+            sent: 0,
+        }
     }
 
     /// Has its keep-alives carry these vitals.
@@ -181,7 +205,8 @@ impl FrameWriter {
 
     pub(in crate::network) fn add_keep_alive(&mut self) {
         let Some(vitals) = self.own.get() else { return self.add(&PeerFrame::default()) };
-        let encoded = vitals.encode_length_delimited_to_vec();
+        let sent_ms = Some(self.opened.elapsed().as_millis() as u64);
+        let encoded = Vitals { sent_ms, ..vitals }.encode_length_delimited_to_vec();
         self.buffer.extend_from_slice(&(1 + encoded.len() as u32).to_be_bytes());
         self.buffer.push(VITALS_KEY);
         self.buffer.extend(encoded);

@@ -1,4 +1,4 @@
-use std::time::Instant;
+use std::{sync::Arc, time::Instant};
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use super::{frames::BUFFER_BYTES, *};
-use crate::network::outbox::Outbox;
+use crate::network::{Vitals, outbox::Outbox, vitals::Latest};
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -74,6 +74,20 @@ async fn frames_that_arrive_together_are_taken_as_one_without_the_keep_alives() 
     reader.fill().await.unwrap();
     let all = reader.take_all().unwrap().unwrap();
     assert_eq!((all.written, all.messages.len()), (2, 2));
+}
+
+#[tokio::test]
+async fn a_keep_alive_with_vitals_says_when_it_was_sent() {
+    let (Link { reader, .. }, far) = connected().await;
+    let [own, heard] = [(); 2].map(|()| Arc::new(Latest::default()));
+    own.set(Vitals::default());
+    let (mut reader, mut writer) =
+        (reader.noting(&heard), Link::new(far.into()).writer.telling(&own));
+    writer.add_keep_alive();
+    writer.flush().await.unwrap();
+    reader.fill().await.unwrap();
+    assert_eq!(reader.take_all().unwrap(), None);
+    assert!(heard.get().unwrap().sent_ms.is_some());
 }
 
 #[tokio::test]

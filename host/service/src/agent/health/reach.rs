@@ -8,15 +8,26 @@ use raft_kv_peer::Vitals;
 ///
 /// If no two of the others have steady links either, all of them count. The fault is then not this node's, and
 /// every node would be unready for long after the network has recovered.
+///
+/// `unheard` are the remaining members. A node whose links keep breaking often lacks the vitals of one. It stays
+/// cut off meanwhile, if another node says that it has a steady link to that member.
 pub(super) fn steady<'a>(
     me: (&String, &Vitals),
     others: &'a BTreeMap<String, Vitals>,
+    unheard: &[&String],
 ) -> Vec<&'a String> {
     let are_steady = |(one, its): (&String, &Vitals), (other, theirs): (&String, &Vitals)| {
         one != other && !its.unsteady_links.contains(other) && !theirs.unsteady_links.contains(one)
     };
+    let reaches_unheard = |its: &Vitals| {
+        let is_steady = |node: &&String| {
+            !its.unsteady_links.contains(*node) && !its.broken_links.contains_key(*node)
+        };
+        unheard.iter().any(is_steady)
+    };
     let has_steady_pair =
-        others.iter().any(|one| others.iter().any(|other| are_steady(one, other)));
+        others.iter().any(|one| others.iter().any(|other| are_steady(one, other)))
+            || (me.1.is_cut_off && others.values().any(reaches_unheard));
     let counted = others.iter().filter(|other| !has_steady_pair || are_steady(me, *other));
     counted.map(|(node, _)| node).collect()
 }
@@ -32,7 +43,10 @@ mod tests {
             ..Vitals::default()
         };
         let others = BTreeMap::from([("b".to_owned(), vitals(b)), ("c".to_owned(), vitals(c))]);
-        steady((&"a".to_owned(), &vitals(a)), &others).into_iter().map(String::as_str).collect()
+        steady((&"a".to_owned(), &vitals(a)), &others, &[])
+            .into_iter()
+            .map(String::as_str)
+            .collect()
     }
 
     #[test]
@@ -41,5 +55,19 @@ mod tests {
         assert_eq!(counted(["b", "", ""]), "c");
         assert_eq!(counted(["", "a", "a"]), "");
         assert_eq!(counted(["bc", "ac", "ab"]), "bc");
+    }
+
+    #[test]
+    fn a_node_stays_cut_off_while_it_hears_only_one_of_two_steady_nodes() {
+        let [a, b, c] = ["a", "b", "c"].map(String::from);
+        let counts_on_b = |is_cut_off: bool, its: Vitals| {
+            let own = Vitals { is_cut_off, unsteady_links: vec![b.clone()], ..Vitals::default() };
+            let others = BTreeMap::from([(b.clone(), its)]);
+            steady((&a, &own), &others, &[&c]).len() == 1
+        };
+        assert!(!counts_on_b(true, Vitals::default()));
+        assert!(counts_on_b(false, Vitals::default()), "c may have just died");
+        let broken_links = BTreeMap::from([(c.clone(), String::new())]);
+        assert!(counts_on_b(true, Vitals { broken_links, ..Vitals::default() }), "c is dead");
     }
 }
