@@ -372,7 +372,7 @@ impl Transport for Network {
         // The lock is not held during the write.
         let peer = self.peers.read().get(&to).cloned();
         if let Some(peer) = peer {
-            peer.send(messages);
+            peer.outbox.push_beside(&peer.express, messages);
         }
     }
 

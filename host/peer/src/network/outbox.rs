@@ -69,6 +69,10 @@ impl State {
         self.messages.bytes + self.appends.bytes + self.requests.bytes + self.responses.bytes
     }
 
+    fn is_backed_up(&self) -> bool {
+        self.is_writing_much || self.waiting_bytes() > DIRECT_BYTES
+    }
+
     fn is_empty(&self) -> bool {
         self.messages.waiting.is_empty()
             && self.appends.waiting.is_empty()
@@ -239,15 +243,9 @@ impl Outbox {
         self.state.lock().requests.waiting.front().is_some_and(|(_, (first, _))| first.id <= id)
     }
 
-    /// Whether there is a connection.
-    pub(super) fn is_open(&self) -> bool {
-        self.state.lock().open
-    }
-
     /// Whether a new message would wait behind many bytes.
     pub(super) fn is_backed_up(&self) -> bool {
-        let state = self.state.lock();
-        state.is_writing_much || state.waiting_bytes() > DIRECT_BYTES
+        self.state.lock().is_backed_up()
     }
 
     /// Raft messages dropped so far.
@@ -255,10 +253,33 @@ impl Outbox {
         self.dropped.load(Ordering::Relaxed)
     }
 
+    /// Queues messages. Heartbeats, votes and the questions of reads go to `express` if it has a connection.
+    /// Acknowledgements share the frames of appends, unless they would wait behind them.
+    pub(super) fn push_beside(&self, express: &Outbox, mut messages: Vec<RaftMessage>) {
+        let state = self.state.lock();
+        let is_backed_up = state.is_backed_up();
+        let is_urgent =
+            |it: &RaftMessage| !it.is_append() && (is_backed_up || !it.is_acknowledgement());
+        let mut urgent = Vec::new();
+        if messages.iter().any(is_urgent) && express.state.lock().open {
+            urgent.extend(messages.extract_if(.., |it| is_urgent(it)));
+        }
+        match messages.is_empty() {
+            true => drop(state),
+            false => self.push_locked(state, messages),
+        }
+        if !urgent.is_empty() {
+            express.push_messages(urgent);
+        }
+    }
+
     /// Queues messages, and writes them at once if they are small and the link is idle.
     pub(super) fn push_messages(&self, messages: Vec<RaftMessage>) {
+        self.push_locked(self.state.lock(), messages);
+    }
+
+    fn push_locked(&self, mut state: MutexGuard<'_, State>, messages: Vec<RaftMessage>) {
         let mut dropped = 0;
-        let mut state = self.state.lock();
         if state.open {
             for message in messages {
                 let queue =

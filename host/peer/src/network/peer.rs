@@ -11,7 +11,7 @@ use std::{
 
 use parking_lot::Mutex;
 use raft_kv_common::track_record::{Rule, TrackRecord};
-use raft_lite::{GroupId, RaftMessage, RequestError};
+use raft_lite::{GroupId, RequestError};
 use tokio::{
     sync::{Notify, oneshot},
     task::AbortHandle,
@@ -32,6 +32,8 @@ const DRAIN_PAUSE: Duration = Duration::from_millis(2);
 const BROKEN_AFTER: Duration = Duration::from_secs(2);
 /// If a new link is made within this time, the node was answering, and the fault lay with the old link's path.
 const REPLACED_WITHIN: Duration = Duration::from_secs(1);
+/// The capacity of the express link's only queue: over 50,000 heartbeats.
+const EXPRESS_BYTES: usize = 4 << 20;
 
 /// The connections to one other node.
 pub(super) struct Peer {
@@ -91,7 +93,7 @@ impl Peer {
             path: Mutex::new(Arc::new(Path::new(config.dial.clone(), None))),
             config,
             outbox: Outbox::with_capacity(queue_bytes),
-            express: Outbox::with_capacity(queue_bytes),
+            express: Outbox::with_capacity(EXPRESS_BYTES),
             sent: TrafficCounter::default(),
             connected: AtomicBool::new(false),
             unlinked: Notify::new(),
@@ -201,20 +203,6 @@ impl Peer {
     /// Whether a relay is better than the direct path for now.
     pub(super) fn avoids_direct_path(&self) -> bool {
         self.path_record.lock().is_failing(Instant::now())
-    }
-
-    /// Queues Raft messages. Heartbeats, votes and the questions of reads take the express link. Acknowledgements
-    /// share the frames of appends, unless they would wait behind them.
-    pub(super) fn send(&self, mut messages: Vec<RaftMessage>) {
-        let is_backed_up = self.outbox.is_backed_up();
-        let is_urgent =
-            |it: &RaftMessage| !it.is_append() && (is_backed_up || !it.is_acknowledgement());
-        if messages.iter().any(is_urgent) && self.express.is_open() {
-            self.express.push_messages(messages.extract_if(.., |it| is_urgent(it)).collect());
-        }
-        if !messages.is_empty() {
-            self.outbox.push_messages(messages);
-        }
     }
 
     /// Why no proposal is forwarded to it for now, although it may be connected.

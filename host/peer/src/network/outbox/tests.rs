@@ -65,6 +65,19 @@ fn heartbeats_leave_before_large_appends() {
 }
 
 #[test]
+fn heartbeats_take_the_express_link_only_while_it_has_a_connection() {
+    let (outbox, express) = (Outbox::new(), Outbox::new());
+    let queued = || {
+        outbox.push_beside(&express, vec![message(APPEND, 3), message(HEARTBEAT, 3)]);
+        [&outbox, &express].map(|it| take_frame(it).unwrap_or_default().messages.len())
+    };
+    open(&outbox);
+    assert_eq!(queued(), [2, 0]);
+    open(&express);
+    assert_eq!(queued(), [1, 1]);
+}
+
+#[test]
 fn messages_are_encoded_as_the_field_of_a_frame() {
     let messages = [message(HEARTBEAT, 3), RaftMessage::default(), message(APPEND, 300)];
     let alone = messages.iter().map(|message| message.encode_to_vec().into()).collect();
