@@ -135,6 +135,11 @@ impl Membership {
         has_majority(&self.voters) && (!self.is_joint() || has_majority(&self.outgoing))
     }
 
+    /// Whether the voters on the nodes that `is_able` accepts are a majority, of both halves while joint.
+    pub fn has_majority_on(&self, is_able: impl Fn(NodeId) -> bool) -> bool {
+        self.is_quorum(|voter| self.node_of(voter).is_some_and(&is_able))
+    }
+
     /// The node of a member.
     pub fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
         let parts = [&self.voters, &self.outgoing, &self.learners];
@@ -350,6 +355,11 @@ mod tests {
         assert_eq!(joint.outgoing, three().voters);
         assert_eq!(joint.voters.keys().map(|id| id.0).collect::<Vec<_>>(), [2, 3, 4]);
         assert_eq!(joint.halves().count(), 2);
+        let is_enough = |replicas: [u64; 2]| {
+            let nodes = replicas.map(|replica| joint.node_of(ReplicaId(replica)));
+            joint.has_majority_on(|node| nodes.contains(&Some(node)))
+        };
+        assert_eq!([[2, 3], [1, 2], [3, 4]].map(is_enough), [true, false, false]);
         let left = joint.after(&MembershipChange::leave_joint()).unwrap();
         assert!(!left.is_joint() && left.was_removed(ReplicaId(1)));
         assert!(!left.was_removed(ReplicaId(5)), "it was never there");

@@ -25,7 +25,6 @@ use parking_lot::Mutex;
 use prost::Message;
 use raft_kv_common::bounds::Bound;
 use raft_kv_engine::{Machine, is_shipped_kv};
-use raft_kv_peer::Network;
 use raft_kv_sandbox::without_visitor;
 use raft_kv_storage::Slot;
 use raft_kv_topology::{
@@ -137,7 +136,6 @@ type Answer = Result<Vec<Bytes>, TransactionError>;
 /// Coordinates the transactions that a node receives, and recovers those that others have left.
 pub struct Transactions {
     raft: Arc<MultiRaft>,
-    network: Arc<Network>,
     machine: Arc<Machine>,
     here: NodeId,
     meta: Arc<MetaWatch>,
@@ -170,7 +168,6 @@ impl Transactions {
     pub(super) fn new(node: &LocalNode, handles: &Handles) -> Self {
         Transactions {
             raft: Arc::clone(&node.raft),
-            network: Arc::clone(&node.network),
             machine: Arc::clone(&node.machine),
             here: node.info.number,
             meta: Arc::clone(&handles.meta),

@@ -27,7 +27,7 @@ use raft_kv_common::{
     track_record::{Rule, TrackRecord},
 };
 use raft_kv_peer::{Network, Vitals};
-use raft_kv_storage::{ShardDescriptor, node_number};
+use raft_kv_storage::node_number;
 use raft_kv_topology::meta::META_GROUP;
 use raft_lite::{GroupId, GroupStatus, Membership, NodeId};
 use tokio::time::sleep;
@@ -168,9 +168,10 @@ impl Health {
         let steady = reach::steady((me, own), &others, &unheard).into_iter();
         let able = steady.map(|node| node_number(node)).chain([self.info.number]);
         let able = BTreeSet::from_iter(able);
+        let is_able = |node: NodeId| able.contains(&node);
         able.len() < copy.nodes.len() && {
-            let lacking = copy.user_shards().filter(|shard| !has_majority(shard, &able)).count();
-            2 * lacking > copy.user_shards().count()
+            let lacking = copy.user_shards().filter(|it| !it.membership.has_majority_on(is_able));
+            2 * lacking.count() > copy.user_shards().count()
         }
     }
 
@@ -184,7 +185,8 @@ impl Health {
         let able: BTreeSet<NodeId> = able.map(|(node, _)| node_number(node)).collect();
         let copy = self.meta.copy().clone();
         let own = || copy.shards.values().filter(|it| votes(&it.membership, self.info.number));
-        own().any(|shard| shard.group != META_GROUP) && own().all(|it| has_majority(it, &able))
+        own().any(|shard| shard.group != META_GROUP)
+            && own().all(|it| it.membership.has_majority_on(|node| able.contains(&node)))
     }
 
     /// The shards whose replicas here were removed.
@@ -210,11 +212,6 @@ impl Health {
 
 pub(super) fn is_fit_to_lead(network: &Network, node: NodeId) -> bool {
     !network.gives_way(node) && !network.is_flapping(node)
-}
-
-fn has_majority(shard: &ShardDescriptor, able: &BTreeSet<NodeId>) -> bool {
-    let mut halves = shard.membership.halves();
-    halves.all(|half| 2 * half.values().filter(|node| able.contains(node)).count() > half.len())
 }
 
 fn votes(members: &Membership, node: NodeId) -> bool {

@@ -54,9 +54,11 @@ impl Routing {
         self.metrics.disks().is_nearly_full && self.has_working_replica(route.group)
     }
 
-    /// Whether this node is connected to most of a shard's voters, counting itself.
+    /// Whether this node is connected to most of a shard's voters, counting itself. It allocates nothing while
+    /// all are connected.
     pub fn reaches_majority(&self, route: &ShardRoute) -> bool {
-        self.missing_votes(route.group).is_empty()
+        route.nodes.iter().all(|node| self.is_up(*node))
+            || self.missing_votes(route.group).is_empty()
     }
 
     /// Whether this node's replica knows a leader. A node without a working replica sees no elections, and

@@ -116,7 +116,10 @@ impl Routing {
 
     /// Whether a node is this one or connected to it, and not down.
     pub(crate) fn is_reachable(&self, node: &str) -> bool {
-        let number = node_number(node);
+        self.is_up(node_number(node))
+    }
+
+    pub(super) fn is_up(&self, number: NodeId) -> bool {
         match number == self.info.number {
             true => !self.network.is_down(),
             false => self.network.is_connected(number),
@@ -139,15 +142,16 @@ impl Routing {
         let own = self.machine.shard(group).map(|shard| shard.record().shard.clone());
         let known = self.meta.copy().shards.get(&group).cloned();
         let newest = known.into_iter().chain(own).max_by_key(|record| record.epoch);
-        let Some(record) = newest else { return String::new() };
-        let voters = record.node_ids(&record.membership.voters);
+        let lacking = newest.filter(|it| !it.membership.has_majority_on(|node| self.is_up(node)));
+        let Some(record) = lacking else { return String::new() };
+        let voters: BTreeSet<String> =
+            record.membership.halves().flat_map(|half| record.node_ids(half)).collect();
         let others = voters.iter().filter(|node| **node != self.info.node_id);
         let is_out = self.network.is_down() && voters.contains(&self.info.node_id);
         let missing: Vec<String> = others
             .filter_map(|node| Some(format!("{node} ({})", self.network.trouble_with(node)?)))
             .chain(is_out.then(|| format!("{} ({BAD_DISK})", self.info.node_id)))
             .collect();
-        let has_majority = 2 * (voters.len() - missing.len()) > voters.len();
-        if has_majority { String::new() } else { format!(": missing are {}", missing.join(", ")) }
+        format!(": missing are {}", missing.join(", "))
     }
 }

@@ -190,7 +190,7 @@ impl Running<'_> {
             Ok(route) => route,
             Err(error) => return (Heard::NotProposed, Some(error)),
         };
-        if has_locks && self.transactions.lacks_majority(&route) {
+        if has_locks && !self.transactions.routing.reaches_majority(&route) {
             return (Heard::NotProposed, Some(self.transactions.no_leader(&route)));
         }
         match self.transactions.propose_order(&route, command, has_locks, self.admitted).await {

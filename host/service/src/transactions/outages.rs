@@ -12,7 +12,7 @@ use std::{
 
 use parking_lot::Mutex;
 use raft_kv_storage::Slot;
-use raft_lite::{Command, GroupId, NodeId, RequestError, Transport};
+use raft_lite::{Command, GroupId, RequestError};
 use tokio::{
     sync::OnceCell,
     time::{timeout, timeout_at},
@@ -72,7 +72,9 @@ impl Transactions {
         }
         let takes_locks = shards.len() > 1;
         for (_, route) in &shards {
-            if self.routing.is_leaderless(route) || (takes_locks && self.lacks_majority(route)) {
+            if self.routing.is_leaderless(route)
+                || (takes_locks && !self.routing.reaches_majority(route))
+            {
                 return Err(self.no_leader(route));
             }
         }
@@ -88,15 +90,6 @@ impl Transactions {
             }
         }
         Ok(())
-    }
-
-    /// Whether most of a shard's voters are out of reach. It allocates nothing while all are connected.
-    pub(super) fn lacks_majority(&self, route: &ShardRoute) -> bool {
-        let is_up = |node: &NodeId| match *node == self.here {
-            true => !self.network.is_down(),
-            false => Transport::is_connected(&*self.network, *node),
-        };
-        !route.nodes.iter().all(is_up) && !self.routing.reaches_majority(route)
     }
 
     pub(super) fn no_leader(&self, route: &ShardRoute) -> ServiceError {
