@@ -10,7 +10,7 @@ use crate::fixture::{create_keyspace, key_in, run};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const BRIEF: Duration = Duration::from_secs(1);
-/// A transaction that writes this value never releases a lock, and nobody recovers it.
+/// A transaction that writes this value keeps its locks: its coordinator and the recovery both leave it open.
 const DOOMED: &str = "doomed";
 
 /// The keyspace `bank` has four shards of four slots. A command with `poison` in it halts its replicas.

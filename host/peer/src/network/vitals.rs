@@ -63,7 +63,7 @@ pub struct Vitals {
     /// The time of the slowest recent write on the disk of its log; 0 until that is known.
     #[prost(uint64, tag = "13")]
     pub slowest_write_micros: u64,
-    /// The replicas whose reads it forwards because they lag, and their longest recent lag.
+    /// The voters whose reads it forwards because they lag, and their longest recent lag.
     #[prost(uint64, tag = "14")]
     pub lagging_replicas: u64,
     /// See `lagging_replicas`.

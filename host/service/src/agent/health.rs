@@ -108,9 +108,8 @@ impl Health {
         }
         let others = self.network.vitals();
         let vitals = self.with_disks(vitals, &mut records.disks, &others, before.is_down);
-        let (lagging, lag) = records.lags.note(self.lagging_replicas(), now);
-        let lagging_replicas = lagging.len() as u64;
-        self.routing.avoid_replicas(lagging);
+        self.routing.avoid_replicas(records.lags.note(self.lagging_replicas(), now));
+        let (lagging_replicas, lag) = records.lags.fault();
         let lacks_reach = !vitals.is_down && self.lacks_majorities(before, others);
         let is_cut_off = records.reach.note(lacks_reach, now);
         Vitals { is_cut_off, lagging_replicas, lag_ms: lag.as_millis() as u64, ..vitals }
