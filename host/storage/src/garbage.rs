@@ -394,7 +394,7 @@ mod tests {
         let storage = open();
         fill(&storage, 40, 100_000);
         storage.db.compact_range(None::<&[u8]>, None::<&[u8]>);
-        // With mostly tombstones in a file, RocksDB would compact it by itself.
+        // Empty rows halve the average size.
         let mut writes = WriteSet::new();
         (100..140).for_each(|number| writes.put(&key(number), b""));
         storage.write(writes).unwrap();

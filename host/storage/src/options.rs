@@ -142,8 +142,9 @@ impl StorageOptions {
         options.set_max_compaction_bytes(self.compaction_bytes);
         options.set_level_compaction_dynamic_level_bytes(true);
         // Runs of tombstones, such as those of expired keys, would slow every scan that starts
-        // there.
-        options.add_compact_on_deletion_collector_factory(4096, 2048, 0.5);
+        // there. Their share of a file does not count: the flush of one removed replica would rewrite the
+        // base level.
+        options.add_compact_on_deletion_collector_factory(4096, 2048, 0.0);
     }
 }
 

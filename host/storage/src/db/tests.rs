@@ -1,6 +1,7 @@
 //! The database's persistence and caching.
 
 use raft_lite::{Index, LogPosition, Term};
+use rocksdb::WaitForCompactOptions;
 
 use super::*;
 
@@ -58,4 +59,20 @@ fn a_full_memtable_waits_for_the_next_one_but_not_beyond_a_flush() {
     storage.flush().unwrap();
     assert_eq!(storage.persisted_apply_state(group).unwrap(), state(1500));
     assert_eq!(storage.property("rocksdb.num-files-at-level0"), 1);
+}
+
+#[test]
+fn the_removal_of_a_replica_does_not_rewrite_the_rows_of_the_others() {
+    let folder = tempfile::tempdir().unwrap();
+    let storage = Storage::open(folder.path(), StorageOptions::default()).unwrap();
+    let (mut states, mut removal) = (WriteSet::new(), WriteSet::new());
+    (1..100).for_each(|group| states.put_apply_state(GroupId(group), &state(1)));
+    storage.write(states).unwrap();
+    storage.flush().unwrap();
+    storage.db.compact_range(None::<&[u8]>, None::<&[u8]>);
+    removal.bury(GroupId(50), ReplicaId(1));
+    storage.write(removal).unwrap();
+    storage.flush().unwrap();
+    storage.db.wait_for_compact(&WaitForCompactOptions::default()).unwrap();
+    assert_eq!(storage.files_at_level(0), 1);
 }
