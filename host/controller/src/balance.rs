@@ -4,7 +4,7 @@
 //!
 //! Its decisions follow from what was observed and from the time alone; carrying one out
 //! holds up nothing else. A review walks over all shards, so it is skipped while it would come to
-//! the same result as the last one.
+//! the same result as the last one, and a large cluster is reviewed less often.
 
 mod leaders;
 mod replicas;
@@ -46,6 +46,9 @@ const SILENCES: u32 = 3;
 const LEAST_SILENCE: Duration = Duration::from_secs(3);
 /// An operation without progress for this long is rolled back.
 const IDLE_FOR: Duration = Duration::from_secs(600);
+/// While the balancer has nothing to do, a change of meta alone causes no review for this long after the last one,
+/// for each shard. The time spent on reviews thus does not grow with the shards.
+const REST_PER_SHARD: Duration = Duration::from_millis(1);
 
 /// The balancer's thresholds.
 #[derive(Clone, Copy, Debug)]
@@ -92,6 +95,8 @@ pub(crate) struct Balancer {
     idle_with: Option<Inputs>,
     /// The time at which the next imbalance will have lasted long enough.
     due: Option<Instant>,
+    /// See [`REST_PER_SHARD`].
+    rests_until: Option<Instant>,
 }
 
 /// The rules' settings and memory. The rules are its methods, in the modules.
@@ -141,6 +146,7 @@ impl Balancer {
             acting: Vec::new(),
             idle_with: None,
             due: None,
+            rests_until: None,
         }
     }
 
@@ -203,8 +209,10 @@ impl Balancer {
         let state = |node: &String| {
             [observed.is_up(node, now), observed.is_down(node, now), observed.is_connected(node)]
         };
+        let is_resting = self.rests_until.is_some_and(|end| now < end);
+        let resting = self.idle_with.as_ref().filter(|idle| is_resting && idle.counted.is_empty());
         let inputs = Inputs {
-            version: copy.version,
+            version: resting.map_or(copy.version, |idle| idle.version),
             nodes: copy.nodes.keys().map(state).collect(),
             counted: self.counted(observed, copy, now).map(|operation| operation.id).collect(),
             refused: self.refused.len(),
@@ -213,7 +221,8 @@ impl Balancer {
             return None;
         }
         let decisions = self.decide(observed, copy, now);
-        self.idle_with = decisions.is_empty().then_some(inputs);
+        self.idle_with = decisions.is_empty().then_some(Inputs { version: copy.version, ..inputs });
+        self.rests_until = Some(now + REST_PER_SHARD * copy.shards.len() as u32);
         Some(decisions)
     }
 

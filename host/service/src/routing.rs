@@ -52,6 +52,8 @@ pub struct RoutingTable {
     shards: Vec<Arc<ShardRoute>>,
     /// Each shard's keyspace and its index in `shards`, sorted.
     by_keyspace: Vec<(KeyspaceId, usize)>,
+    /// The number of shards with each name. A rebuilt shard keeps its name in another group.
+    names: Table<Arc<str>, usize>,
     meta: Option<Arc<ShardRoute>>,
     keyspaces: Arc<Keyspaces>,
     /// The number of shards that do not run the key-value store.
@@ -393,6 +395,7 @@ impl RoutingTable {
             by_slot: Vec::new(),
             shards: Vec::new(),
             by_keyspace: Vec::new(),
+            names: Table::default(),
             meta: None,
             keyspaces: Arc::new(Keyspaces::new(slots)),
             other_plugins: 0,

@@ -12,10 +12,18 @@ use crate::{
 };
 
 /// Enters a shard's newest record among those of the others; each slot keeps one owner at most.
-pub(crate) fn enter(shards: &mut Table<GroupId, ShardDescriptor>, record: ShardDescriptor) {
-    // Most records gain no slots. Those that the shard owns already have no other owner.
-    let has_all = |known: &ShardDescriptor| without(&record.slots, &known.slots).is_empty();
-    if shards.get(&record.group).is_some_and(has_all) {
+///
+/// `released` has the slots that earlier records of the same batch have left without an owner.
+pub(crate) fn enter(
+    shards: &mut Table<GroupId, ShardDescriptor>,
+    record: ShardDescriptor,
+    released: &mut Vec<SlotRange>,
+) {
+    // Most records gain no slots, and a split's child gains its parent's. Those need no search for other owners.
+    let own = shards.get(&record.group).map(|known| known.slots.as_slice()).unwrap_or_default();
+    let uncontested = normalized(released.iter().chain(own).copied());
+    *released = without(&uncontested, &record.slots);
+    if without(&record.slots, &uncontested).is_empty() {
         return shards.insert(record.group, record);
     }
     let mut slots = record.slots.clone();
@@ -39,7 +47,7 @@ impl MetaState {
         &self,
         replicas: impl IntoIterator<Item = &'a ShardRecord>,
     ) -> Table<GroupId, ShardDescriptor> {
-        let mut shards = self.shards.clone();
+        let (mut shards, mut released) = (self.shards.clone(), Vec::new());
         for own in replicas {
             let is_older = shards.get(&own.group).is_some_and(|known| known.epoch >= own.epoch);
             if is_older || self.is_gone(own) {
@@ -48,7 +56,7 @@ impl MetaState {
             for source in &own.absorbed {
                 shards.remove(source);
             }
-            enter(&mut shards, own.shard.clone());
+            enter(&mut shards, own.shard.clone(), &mut released);
         }
         shards
     }
@@ -99,6 +107,23 @@ mod tests {
         // A lagging replica regains no slots.
         let lagging = [record(2, 3, (0, 8))];
         assert_eq!([1, 4].map(|slot| owner(&lagging, slot)), [Some(1), Some(2)]);
+    }
+
+    #[test]
+    fn a_batch_of_records_has_the_result_of_one_record_at_a_time() {
+        let ranges = [(0, 2), (0, 4), (2, 4), (2, 6), (4, 8)];
+        let all = Vec::from_iter((1..4).flat_map(|group| ranges.map(|slots| (group, slots))));
+        for choice in 0..all.len().pow(3) {
+            let start = [record(1, 2, (0, 4)), record(2, 4, (4, 8))].map(|r| (r.group, r.shard));
+            let (mut together, mut released) = (Table::from(start), Vec::new());
+            let mut apart = together.clone();
+            for (place, epoch) in (0..).zip([3, 5, 3]) {
+                let (group, slots) = all[choice / all.len().pow(place) % all.len()];
+                enter(&mut together, record(group, epoch, slots).shard, &mut released);
+                enter(&mut apart, record(group, epoch, slots).shard, &mut Vec::new());
+            }
+            assert_eq!(together, apart, "choice {choice}");
+        }
     }
 
     #[test]

@@ -271,7 +271,7 @@ impl Machine {
         time_ms: u64,
     ) -> Result<raft_lite::GroupDescriptor, OpenError> {
         let _turn = self.changing.lock();
-        let replicas = self.replicas();
+        let replicas = self.replicas.owners(&record.slots);
         let owner = bars_founding(&record, replicas.iter().map(|shard| &shard.record));
         let taken = owner.map(|other| format!("{} owns some of its slots here", other.name));
         // The other voters do not wait for this one, and may have replaced it meanwhile.

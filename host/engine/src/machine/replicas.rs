@@ -11,7 +11,7 @@ use std::{
 };
 
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
-use raft_kv_storage::{ShardDescriptor, ShardRecord, SlotRange, Storage, StorageError};
+use raft_kv_storage::{ShardDescriptor, ShardRecord, Slot, SlotRange, Storage, StorageError};
 use raft_kv_topology::{Installed, gets_back, install, overlap, unowned};
 use raft_lite::{GroupId, ReplicaId};
 use tokio::sync::watch;
@@ -27,6 +27,8 @@ type ChangedGroups = Mutex<BTreeSet<GroupId>>;
 /// - The shards of one change appear and go at once: a slot is never seen to have two owners.
 pub(super) struct Replicas {
     shards: RwLock<ShardMap>,
+    /// The start and the end of each range of slots in `shards`, with its group. Lock order: after `shards`.
+    ranges: Mutex<BTreeSet<(Slot, Slot, GroupId)>>,
     /// The newest replica of each group that was removed from this node.
     tombstones: RwLock<BTreeMap<GroupId, ReplicaId>>,
     /// Counts record changes, for subscribers.
@@ -64,6 +66,7 @@ impl Replicas {
     pub(super) fn new(tombstones: BTreeMap<GroupId, ReplicaId>) -> Self {
         Replicas {
             shards: RwLock::default(),
+            ranges: Mutex::default(),
             tombstones: RwLock::new(tombstones),
             changes: watch::Sender::default(),
             followers: Mutex::default(),
@@ -97,12 +100,21 @@ impl Replicas {
         !self.tombstones.read().is_empty()
     }
 
+    /// The replicas that own some of these slots. The records of the others are not read.
+    pub(super) fn owners(&self, slots: &[SlotRange]) -> Vec<Arc<Shard>> {
+        let (shards, ranges) = (self.shards.read(), self.ranges.lock());
+        let met =
+            ranges.iter().filter(|it| overlap(&[SlotRange { start: it.0, end: it.1 }], slots));
+        let groups = BTreeSet::from_iter(met.map(|it| it.2));
+        groups.iter().filter_map(|group| shards.get(group).cloned()).collect()
+    }
+
     /// Those of these slots that no replica here owns.
     pub(super) fn unowned(&self, slots: &[SlotRange]) -> Vec<SlotRange> {
         if slots.is_empty() {
             return Vec::new();
         }
-        let replicas = self.matching(|shard| overlap(&shard.record.slots, slots));
+        let replicas = self.owners(slots);
         let records = replicas.iter().map(|shard| &shard.record);
         unowned(slots.iter().copied(), records)
     }
@@ -170,7 +182,7 @@ impl Replicas {
     ) {
         for shard in put {
             let group = shard.record.group;
-            outdate(shards.insert(group, Arc::new(shard)));
+            self.replace(&mut shards, group, Some(shard));
             self.followers.lock().retain(|follower| {
                 let Some(groups) = follower.upgrade() else { return false };
                 groups.lock().insert(group);
@@ -178,12 +190,26 @@ impl Replicas {
             });
         }
         for (group, _) in buried {
-            outdate(shards.remove(group));
+            self.replace(&mut shards, *group, None);
         }
         drop(shards);
         if !buried.is_empty() {
             self.tombstones.write().extend(buried.iter().copied());
         }
+    }
+
+    /// Sets or removes a group's shard, with its ranges.
+    fn replace(&self, shards: &mut ShardMap, group: GroupId, new: Option<Shard>) {
+        let (old, mut ranges) = (shards.remove(&group), self.ranges.lock());
+        for range in old.iter().flat_map(|old| &old.record.slots) {
+            ranges.remove(&(range.start, range.end, group));
+        }
+        if let Some(new) = new {
+            ranges.extend(new.record.slots.iter().map(|range| (range.start, range.end, group)));
+            shards.insert(group, Arc::new(new));
+        }
+        drop(ranges);
+        outdate(old);
     }
 
     /// Tells the subscribers that some records changed.

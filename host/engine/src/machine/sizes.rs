@@ -14,6 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use parking_lot::Mutex;
 use raft_kv_storage::{ByteCount, OwnedSnapshot, Storage};
 use raft_kv_topology::{KeyspaceId, meta::META_GROUP};
 use raft_lite::Index;
@@ -53,25 +54,32 @@ struct Counting {
 }
 
 /// The thread that counts. It sleeps until the size of a changed shard is asked for, and ends when this is dropped.
-pub(super) struct Sizes(Option<(SyncSender<()>, JoinHandle<()>)>);
+pub(super) struct Sizes {
+    thread: Option<(SyncSender<()>, JoinHandle<()>)>,
+    /// The time from which shards without a quota are counted again.
+    all_due: Arc<Mutex<Instant>>,
+}
 
 impl Sizes {
     pub(super) fn start(storage: &Arc<Storage>, replicas: &Arc<Replicas>) -> io::Result<Self> {
         let (storage, replicas) = (Arc::clone(storage), Arc::clone(replicas));
         let (waker, wakes) = sync_channel(1);
+        let all_due = Arc::new(Mutex::new(Instant::now()));
+        let due = Arc::clone(&all_due);
         let run = move || {
-            let mut all_due = Instant::now();
             while wakes.recv().is_ok() {
-                while round(&storage, &replicas, &mut all_due)
-                    .is_some_and(|pause| rest(&wakes, pause))
-                {}
+                while round(&storage, &replicas, &due).is_some_and(|pause| rest(&wakes, pause)) {}
             }
         };
-        Ok(Sizes(Some((waker, thread::Builder::new().name("sizes".to_owned()).spawn(run)?))))
+        let thread = thread::Builder::new().name("sizes".to_owned()).spawn(run)?;
+        Ok(Sizes { thread: Some((waker, thread)), all_due })
     }
 
-    fn wake(&self) {
-        if let Some((waker, _)) = &self.0 {
+    /// A round walks over all replicas, so a shard that it would leave out causes none.
+    fn wake(&self, has_quota: bool) {
+        if let Some((waker, _)) = &self.thread
+            && (has_quota || Instant::now() >= *self.all_due.lock())
+        {
             // A full channel wakes it just as well.
             _ = waker.try_send(());
         }
@@ -81,7 +89,7 @@ impl Sizes {
 impl Drop for Sizes {
     /// Waits for the thread, which keeps the database open.
     fn drop(&mut self) {
-        if let Some((waker, thread)) = self.0.take() {
+        if let Some((waker, thread)) = self.thread.take() {
             drop(waker);
             _ = thread.join();
         }
@@ -106,7 +114,7 @@ impl Machine {
             return None;
         }
         if has_changed(shard) {
-            self.sizes.wake();
+            self.sizes.wake(has_quota);
         }
         let size = shard.size.lock();
         size.counted.map(|(bytes, _)| bytes + size.growth)
@@ -124,9 +132,13 @@ fn has_changed(shard: &Shard) -> bool {
 
 /// Advances the counts of changed shards: before `all_due`, only of those with a quota. Gives the pause that
 /// follows, or none if there was nothing to count.
-fn round(storage: &Arc<Storage>, replicas: &Replicas, all_due: &mut Instant) -> Option<Duration> {
+fn round(
+    storage: &Arc<Storage>,
+    replicas: &Replicas,
+    all_due: &Mutex<Instant>,
+) -> Option<Duration> {
     let (began, mut shards) = (Instant::now(), replicas.all());
-    let takes_all = began >= *all_due;
+    let takes_all = began >= *all_due.lock();
     shards.retain(|shard| is_counted(shard) && has_changed(shard));
     shards.retain(|shard| takes_all || shard.size.lock().has_quota);
     let time = ROUND.checked_div(shards.len() as u32)?;
@@ -140,7 +152,7 @@ fn round(storage: &Arc<Storage>, replicas: &Replicas, all_due: &mut Instant) -> 
         advance(storage, shard, (&snapshot, index), time);
     }
     if takes_all {
-        *all_due = began + began.elapsed() * NO_QUOTA_PAUSE_TIMES;
+        *all_due.lock() = began + began.elapsed() * NO_QUOTA_PAUSE_TIMES;
     }
     Some(PAUSE.max(began.elapsed() * PAUSE_TIMES))
 }

@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, atomic::AtomicU64},
 };
 
-use raft_kv_topology::meta::META_GROUP;
+use raft_kv_topology::meta::{META_GROUP, Table};
 use raft_lite::GroupId;
 
 use super::{Keyspaces, RoutingTable, ShardRoute};
@@ -25,7 +25,7 @@ impl RoutingTable {
             Vec::with_capacity(self.shards.len() + changes.len());
         // The new place of each old route that stays, and the places of the new routes.
         let (mut places, mut added) = (Vec::<Option<u32>>::new(), Vec::<usize>::new());
-        let mut other_plugins = self.other_plugins;
+        let (mut other_plugins, mut names) = (self.other_plugins, self.names.clone());
         let keep =
             |end: usize, shards: &mut Vec<Arc<ShardRoute>>, places: &mut Vec<Option<u32>>| {
                 for route in &self.shards[places.len()..end] {
@@ -36,7 +36,9 @@ impl RoutingTable {
         for (group, route) in changes {
             let place = self.shards.partition_point(|old| old.group < group);
             keep(place, &mut shards, &mut places);
-            if let Some(old) = self.shards.get(place).filter(|old| old.group == group) {
+            let old = self.shards.get(place).filter(|old| old.group == group);
+            rename(&mut names, old.map(|old| &old.name), route.as_ref().map(|new| &new.name));
+            if let Some(old) = old {
                 other_plugins -= usize::from(old.check_is_kv().is_err());
                 places.push(None);
             }
@@ -62,23 +64,40 @@ impl RoutingTable {
         // This sort takes one pass over the part that is sorted already.
         by_keyspace.sort();
         let version = AtomicU64::new(version);
-        RoutingTable { version, by_slot, shards, by_keyspace, meta, keyspaces, other_plugins }
+        RoutingTable {
+            version,
+            by_slot,
+            shards,
+            by_keyspace,
+            names,
+            meta,
+            keyspaces,
+            other_plugins,
+        }
     }
 
-    /// The names that these groups have here, and that no shard has in a later table. A rebuilt shard keeps
-    /// its name in another group.
+    /// The names that these groups have here, and that no shard has in a later table.
     pub(super) fn names_gone_in(&self, later: &Self, groups: &BTreeSet<GroupId>) -> Vec<&str> {
         let shards = groups.iter().filter(|group| **group != META_GROUP);
         let routes = shards.filter_map(|group| self.group(*group));
-        let left =
-            routes.filter(|old| later.group(old.group).is_none_or(|new| new.name != old.name));
-        let mut names = BTreeSet::from_iter(left.map(|route| &*route.name));
-        if !names.is_empty() {
-            for route in &later.shards {
-                names.remove(&*route.name);
-            }
-        }
-        Vec::from_iter(names)
+        let gone = routes.filter(|old| !later.names.contains_key(&old.name));
+        Vec::from_iter(BTreeSet::from_iter(gone.map(|route| &*route.name)))
+    }
+}
+
+/// Counts a shard under its new name in place of its old one. A shard that comes or goes lacks one of them.
+fn rename(names: &mut Table<Arc<str>, usize>, old: Option<&Arc<str>>, new: Option<&Arc<str>>) {
+    if old == new {
+        return;
+    }
+    if let Some(old) = old
+        && let Some(count) = names.remove(old).filter(|count| **count > 1)
+    {
+        names.insert(Arc::clone(old), *count - 1);
+    }
+    if let Some(new) = new {
+        let count = names.get(new).copied().unwrap_or(0);
+        names.insert(Arc::clone(new), count + 1);
     }
 }
 

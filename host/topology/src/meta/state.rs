@@ -134,7 +134,9 @@ impl MetaState {
                 let records =
                     records.iter().filter_map(|record| ShardDescriptor::decode(record).ok());
                 // The order does not matter: the higher epoch wins each slot.
-                records.map(|record| self.observe(record)).filter(|is_news| *is_news).count() > 0
+                let mut released = Vec::new();
+                let news = records.map(|record| self.observe(record, &mut released));
+                news.filter(|is_news| *is_news).count() > 0
             }
             Change::Begin(asked) => {
                 let known = self
@@ -199,7 +201,7 @@ impl MetaState {
     }
 
     /// Stores a shard's record if it is newer than the known one. Returns whether it was.
-    fn observe(&mut self, record: ShardDescriptor) -> bool {
+    fn observe(&mut self, record: ShardDescriptor, released: &mut Vec<SlotRange>) -> bool {
         let group = record.group;
         if record.is_closed() && record.rebuilt_from.is_some() {
             // The old group stays on record until its replacement is opened.
@@ -218,7 +220,7 @@ impl MetaState {
         for source in &record.absorbed {
             self.end(*source, Some(group));
         }
-        enter(&mut self.shards, record);
+        enter(&mut self.shards, record, released);
         true
     }
 

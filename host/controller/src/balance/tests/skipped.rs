@@ -47,3 +47,14 @@ fn a_cluster_is_reviewed_when_an_operation_gets_stuck() {
     scene.begin(migrate("shard_0", "node1", "node4"), Origin::Balancer("node1 has more".into()));
     assert_eq!(reviews(&mut scene, 20), [(1, 0), (13, 0)]);
 }
+
+#[test]
+fn a_large_cluster_is_reviewed_less_often_for_changes_of_meta_but_at_once_for_a_node() {
+    let nodes: &[u64] = &[1, 2, 3];
+    let mut scene = Scene::new(3, &[nodes; 900]);
+    assert_eq!(reviews(&mut scene, 1), [(1, 0)]);
+    scene.copy.version += 1;
+    assert_eq!(reviews(&mut scene, 4), [(4, 0)]);
+    scene.dead = vec![node(3)];
+    assert_eq!(reviews(&mut scene, 1), [(1, 0)]);
+}
