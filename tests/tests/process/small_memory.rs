@@ -11,19 +11,40 @@ use raft_kv_tests::{ClusterOptions, Node, NodeOptions, grpc, http::Response};
 
 const VALUE_BYTES: usize = 8 << 20;
 
-/// The answers to puts of the largest value that all begin at once.
-fn put_at_once(node: &Node, callers: usize, value: &[u8]) -> Vec<Response> {
+/// The answers to requests that all begin at once. Each caller's number ends its target.
+fn at_once(node: &Node, callers: usize, [method, target]: [&str; 2], body: &[u8]) -> Vec<Response> {
     let begin = &Barrier::new(callers);
     thread::scope(|scope| {
-        let puts = Vec::from_iter((0..callers).map(|caller| {
+        let calls = Vec::from_iter((0..callers).map(|caller| {
             let mut http = node.http();
             scope.spawn(move || {
                 begin.wait();
-                http.request("PUT", &format!("/kv/key{caller}"), value).unwrap()
+                http.request(method, &format!("{target}{caller}"), body).unwrap()
             })
         }));
-        puts.into_iter().map(|put| put.join().unwrap()).collect()
+        calls.into_iter().map(|call| call.join().unwrap()).collect()
     })
+}
+
+fn put_at_once(node: &Node, callers: usize, value: &[u8]) -> Vec<Response> {
+    at_once(node, callers, ["PUT", "/kv/key"], value)
+}
+
+#[test]
+fn the_largest_pages_of_many_scans_fit_into_one_gibibyte() {
+    let settings = "[server]\nmemory-bytes = \"1GiB\"\n[limits]\nrequest-timeout-ms = 120000\n";
+    let node = NodeOptions::new().shards(1).config(settings).start();
+    let puts = put_at_once(&node, 2, &vec![0xff; VALUE_BYTES]);
+    assert!(puts.iter().all(|put| put.status == 200));
+
+    let answers = at_once(&node, 40, ["GET", "/kv?limit=1"], b"");
+    let is_refused =
+        |answer: &Response| answer.status == 429 && answer.text().contains("answer-bytes");
+    let is_whole = |answer: &Response| answer.status == 200 && answer.body.len() > 2 * VALUE_BYTES;
+    assert!(answers.iter().all(|answer| is_refused(answer) || is_whole(answer)));
+    assert!(is_whole(&node.http().get("/kv").unwrap()));
+    let peak = node.peak_resident_bytes() >> 20;
+    assert!(peak < 1024, "the node took {peak} MiB");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -166,6 +166,21 @@ impl Share {
         // Take the new share before releasing the old, so that no budget appears free in between.
         *self = self.answers.share(bytes);
     }
+
+    /// Resizes the share of an answer that is being made. Many of those can begin while there is room, so this
+    /// bounds their sum. The share itself does not count, so that the largest answer is made on an idle node.
+    ///
+    /// # Errors
+    /// If it would grow although the other answers are at the ceiling.
+    pub fn try_set(&mut self, bytes: usize) -> Result<(), ServiceError> {
+        let ceiling = CEILING_MARGINS * self.answers.0.margin;
+        let grows = bytes > self.bytes && bytes >= COUNTED_BYTES;
+        if grows && self.answers.excess_bytes().saturating_sub(self.bytes) >= ceiling {
+            return Err(ServiceError::of_bound(Bound::AnswerBytes));
+        }
+        self.set(bytes);
+        Ok(())
+    }
 }
 
 impl AsRef<[u8]> for Held {
@@ -255,6 +270,20 @@ mod tests {
         excess.set(384 << 20);
         assert_eq!(state(), (false, false, true));
         assert!(!answers.overflow(8));
+    }
+
+    #[test]
+    fn an_answer_stops_growing_only_while_the_others_are_at_the_ceiling() {
+        let answers = Answers::new(1 << 20);
+        let (mut first, mut second) = (answers.share(0), answers.share(0));
+        second.try_set(1 << 20).unwrap();
+        first.try_set(400 << 20).unwrap();
+        first.try_set(500 << 20).unwrap();
+        assert!(second.try_set(2 << 20).is_err());
+        assert_eq!(answers.bytes(), 501 << 20);
+        second.try_set(1 << 19).unwrap();
+        drop(first);
+        second.try_set(2 << 20).unwrap();
     }
 
     #[test]

@@ -257,7 +257,7 @@ impl Part {
                 Err(_) => return Err(ServiceError::of_bound(Bound::RequestTimeout)),
             },
         }
-        self.share.set(self.pairs.iter().map(Pair::held_bytes).sum());
+        self.share.try_set(self.pairs.iter().map(Pair::held_bytes).sum())?;
         admission.pacer.pay_for(fruitless, deadline).await;
         Ok(())
     }
@@ -389,10 +389,6 @@ impl KvFront {
         let late = || ServiceError::of_bound(Bound::RequestTimeout);
         if Instant::now() >= deadline {
             return Err(late());
-        }
-        // Many scans can be opened before any of them holds a page.
-        if self.admission.answers.overflow(PAGE_BYTES) {
-            return Err(ServiceError::of_bound(Bound::AnswerBytes));
         }
         for part in &mut scanner.parts {
             timeout_at(deadline.into(), part.fill(&self.admission, deadline))

@@ -1,6 +1,6 @@
 //! `GET /kv`: pages of pairs in key order.
 
-use std::time::Instant;
+use std::{io, time::Instant};
 
 use axum::{
     extract::{Request, State},
@@ -13,7 +13,7 @@ use base64::{
 use bytes::Bytes;
 use http::{HeaderName, header, request::Parts};
 use raft_kv_common::bounds::Bound;
-use raft_kv_service::{CallOptions, KeyspaceId, KvFront, Pair, ScanRequest, ServiceError};
+use raft_kv_service::{CallOptions, KeyspaceId, KvFront, Pair, ScanRequest, ServiceError, Share};
 use serde::{Deserialize, Serialize, Serializer, ser::Error as _};
 use utoipa::openapi::path::{HttpMethod::Get, Parameter, ParameterIn};
 
@@ -32,6 +32,8 @@ const DEFAULT_LIMIT: u64 = 1000;
 const PAGE_BYTES: usize = 16 << 20;
 /// A larger page is converted to JSON on a blocking thread.
 const SMALL_PAGE_BYTES: usize = 64 << 10;
+/// A page's JSON is counted in steps of this size while it is written.
+const JSON_STEP_BYTES: usize = 256 << 10;
 
 #[derive(utoipa::OpenApi)]
 #[openapi(paths(scan))]
@@ -145,10 +147,13 @@ async fn scan(State(kv): AtKv, request: Request) -> Answer {
     }
     let cursor = (!after.is_empty()).then(|| cursor_of(keyspace, &after));
     let encode = move |kv: &KvFront| {
-        let _share = share;
-        kv.admission().answers().hold(page_json(pairs, cursor))
+        let mut json = CountedJson { text: Vec::new(), share, pairs_bytes: bytes };
+        // Strings and lists always serialize, so only the writer can fail.
+        let written = serde_json::to_writer(&mut json, &page_of(pairs, cursor));
+        written.ok().map(|()| kv.admission().answers().hold(json.text.into()))
     };
     let text = if bytes <= SMALL_PAGE_BYTES { encode(&kv) } else { blocking(kv, encode).await? };
+    let text = text.ok_or_else(|| ServiceError::of_bound(Bound::AnswerBytes))?;
     Ok(([(header::CONTENT_TYPE, "application/json")], text).into_response())
 }
 
@@ -163,14 +168,36 @@ fn page_pairs(asked: Option<u64>, most: u64) -> Result<u64, ApiError> {
     }
 }
 
-fn page_json(pairs: Vec<Pair>, cursor: Option<String>) -> Bytes {
+fn page_of(pairs: Vec<Pair>, cursor: Option<String>) -> Page {
     let shown = |pair: Pair| {
         let (key, key_base64) = text_or_base64(pair.key);
         let (value, value_base64) = text_or_base64(pair.value);
         PagePair { key, key_base64, value, value_base64, version: pair.version.to_string() }
     };
-    let page = Page { cursor, pairs: pairs.into_iter().map(shown).collect() };
-    serde_json::to_vec(&page).expect("strings and lists always serialize").into()
+    Page { cursor, pairs: pairs.into_iter().map(shown).collect() }
+}
+
+/// The JSON of a page, which counts as an answer while it grows: it can be six times as long as the pairs.
+struct CountedJson {
+    text: Vec<u8>,
+    /// Covers the pairs too.
+    share: Share,
+    pairs_bytes: usize,
+}
+
+impl io::Write for CountedJson {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let length = self.text.len() + bytes.len();
+        if length / JSON_STEP_BYTES > self.text.len() / JSON_STEP_BYTES {
+            self.share.try_set(self.pairs_bytes + length).map_err(io::Error::other)?;
+        }
+        self.text.extend_from_slice(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// UTF-8 that is serialized to JSON without an intermediate copy.

@@ -212,7 +212,7 @@ impl LocalScan {
                 self.refill(places)?;
             }
         }
-        let mut horizon = self.horizon();
+        let (mut horizon, mut page_share) = (self.horizon(), self.answers.share(0));
         while let Some(Reverse((key, place))) = self.heads.peek() {
             if horizon.as_ref().is_some_and(|horizon| key > horizon) {
                 break;
@@ -237,6 +237,9 @@ impl LocalScan {
             bytes += row.key.len() + row.value_bytes;
             if bytes > PAGE_BYTES && !page.is_empty() {
                 break;
+            }
+            if row.value.is_none() {
+                page_share.try_set(bytes)?;
             }
             self.heads.pop();
             page.extend(self.take(place)?);
@@ -317,7 +320,7 @@ impl LocalScan {
                 left = later;
             }
         }
-        Ok(())
+        self.share.try_set(self.waiting_bytes)
     }
 
     fn query(&self, place: usize) -> Query {
