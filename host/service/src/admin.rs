@@ -29,7 +29,7 @@ use super::{
     meta_client::{AdminCall, MetaClient},
 };
 
-pub use backup::{BackupFront, ShardStream};
+pub use backup::{BackupFront, BackupStream, ShardStream};
 pub use cluster::{
     ClusterFront, ClusterView, FailedReplica, KeyspaceView, NodeView, OperationView, ShardView,
     ZoneView,

@@ -3,7 +3,8 @@
 use std::{sync::Arc, thread, time::Duration};
 
 use futures::future::join_all;
-use raft_kv_tests::{Cluster, ClusterOptions, Metrics, NodeOptions, cli, wait_for};
+use raft_kv_client::RaftKVClient;
+use raft_kv_tests::{Cluster, ClusterOptions, Metrics, NodeOptions, cli, eventually, wait_for};
 use serde_json::Value;
 
 const SOON: Duration = Duration::from_secs(60);
@@ -44,8 +45,27 @@ fn noise(bytes: usize) -> String {
     (0..bytes).map(|_| rand::random_range('!'..='~')).collect()
 }
 
+/// Reads the shard as it is and at a cut, by a client that reaches only this node.
+async fn back_up_through(endpoint: String, least_bytes: usize) {
+    let client = RaftKVClient::builder().endpoints(endpoint).direct(false).connect().await.unwrap();
+    let admin = client.admin();
+    let cut = eventually("a cut", SOON, async || {
+        let taken = admin.take_cut(&["default".to_owned()], Duration::from_secs(1)).await.ok()?;
+        Some(taken.cut).filter(|cut| *cut != 0)
+    })
+    .await;
+    let at_cut = admin.read_cut(cut, Default::default()).await;
+    for opened in [at_cut, admin.read_shard(Default::default()).await] {
+        let ((_, mut stream), mut bytes) = (opened.unwrap(), 0);
+        while let Some(message) = stream.next().await.unwrap() {
+            bytes += message.rows.len();
+        }
+        assert!(bytes > least_bytes, "{bytes}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_catches_up_forwards_its_reads_and_shows_its_lag() {
+async fn a_node_that_catches_up_forwards_its_reads_and_backups_and_shows_its_lag() {
     let mut cluster = start().await;
     cluster.kill(2);
     let value = noise(100_000);
@@ -67,6 +87,7 @@ async fn a_node_that_catches_up_forwards_its_reads_and_shows_its_lag() {
         assert_eq!(cluster.request(2, "GET", "/kv/new", "").text(), "latest");
     }
     assert!(cluster.request(2, "GET", "/kv?prefix=new", "").text().contains("new"));
+    back_up_through(cluster.node(2).endpoint(), 100 * value.len()).await;
     wait_for_status(&cluster, 1, "node3 lags by up to");
     wait_for("the node's own reports", SOON, || {
         let metrics = Metrics::of(cluster.node(2));

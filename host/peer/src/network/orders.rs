@@ -9,8 +9,9 @@ use std::{
 
 use futures::Stream;
 use raft_kv_proto::v1::{
-    Hello, JoinRequest, JoinResponse, MetaCopy, Order, OrderRequest, OrderResponse, ScanShardPage,
-    ScanShardRequest, WaitOrder, WatchMetaRequest, order::Kind, raft_client::RaftClient,
+    BackupMessage, Hello, JoinRequest, JoinResponse, MetaCopy, Order, OrderRequest, OrderResponse,
+    ReadBackupRequest, ScanShardPage, ScanShardRequest, WaitOrder, WatchMetaRequest, order::Kind,
+    raft_client::RaftClient,
 };
 use raft_lite::{NodeId, RequestError};
 use tokio::time::timeout;
@@ -160,6 +161,20 @@ impl Network {
         let late = |_| RequestError::Unavailable("no answer in time".to_owned());
         let pages = answer.map_err(late)?;
         pages.map(tonic::Response::into_inner).map_err(|s| failed(&peer.config.node_id, &s))
+    }
+
+    /// Reads a shard for a backup at another node.
+    pub async fn read_backup(
+        &self,
+        from: NodeId,
+        request: ReadBackupRequest,
+    ) -> Result<Streaming<BackupMessage>, RequestError> {
+        let (peer, hello) = self.reach(from)?;
+        let request = ReadBackupRequest { hello: Some(hello), ..request };
+        let answer = timeout(ANSWER_WITHIN, peer.path().scan_client()?.read_backup(request)).await;
+        let late = |_| RequestError::Unavailable("no answer in time".to_owned());
+        let messages = answer.map_err(late)?;
+        messages.map(tonic::Response::into_inner).map_err(|s| failed(&peer.config.node_id, &s))
     }
 
     /// Checks who sends an order.

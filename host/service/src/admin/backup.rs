@@ -4,6 +4,7 @@
 //! so one look-up of the group keeps a call inside it, even if the slots are reused meanwhile.
 
 mod cut;
+mod forward;
 mod restore;
 
 use std::{
@@ -30,6 +31,8 @@ use tokio::{
     task,
     time::{sleep_until, timeout},
 };
+
+pub use forward::BackupStream;
 
 use super::Confirmations;
 use crate::{
@@ -97,14 +100,13 @@ impl BackupFront {
     /// Takes a linearizable snapshot of the shard that owns a slot.
     ///
     /// # Errors
-    /// [`ServiceError::NotLeader`] if this node has no replica of it that works, and another node leads it.
+    /// [`ServiceError::NotLeader`] if this node has no replica of it that works and keeps up, and another node leads it.
     pub async fn read_shard(
         &self,
         request: v1::ReadShardRequest,
     ) -> Result<ShardStream, ServiceError> {
         let (_, slot, route) = self.locate(split_mail_mark(request.slot).0)?;
-        // A backup is not forwarded, so a replica that lags has to serve it.
-        if self.routing.is_elsewhere(&route) && !self.routing.has_working_replica(route.group) {
+        if self.routing.is_elsewhere(&route) {
             return Err(self.refusal_without_replica(&route).await);
         }
         let place = self.long_read()?;
@@ -151,7 +153,7 @@ impl BackupFront {
             skipped_slots, bytes_per_second, bookmark, with_outcomes, ..
         } = request;
         let (shard, keyspace) = (reader.shard().name.clone(), reader.shard().keyspace);
-        if content == v1::ShardContent::Rows {
+        if content == v1::ShardContent::Rows && !forward::is_for_peer() {
             self.check_stranger(keyspace).await?;
         }
         let is_wanted = move |slot| {

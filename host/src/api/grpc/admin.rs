@@ -1,6 +1,6 @@
 //! `raftkv.v1.Admin`.
 
-mod backup;
+pub(super) mod backup;
 mod cuts;
 mod switch;
 mod users;
@@ -489,7 +489,7 @@ impl Admin for AdminApi {
         let request = backup::in_named_keyspace(request)?;
         let (slot, _) = raft_kv_proto::rows::split_mail_mark(request.slot);
         audit::describe(&format!("slot {slot}, {}", request.content().as_str_name()));
-        let shard = self.admin.backups.read_shard(request).await.map_err(status_of)?;
+        let shard = self.admin.backups.read(None, request).await.map_err(status_of)?;
         Ok(Response::new(backup::responses(shard)))
     }
 

@@ -2,7 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{StreamExt, stream};
+use futures::{
+    StreamExt, TryStreamExt,
+    stream::{self, BoxStream},
+};
+use prost::Message;
 use raft_kv_peer::{
     Chunks, Introduction, MetaCopies, Network, PROTOCOL, ScannedPages, check_certificate,
     error_to_wire, expelled,
@@ -14,11 +18,16 @@ use raft_kv_topology::meta::Watcher;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::status::{node_unavailable, status_of};
+use super::{
+    admin::backup,
+    status::{node_unavailable, status_of},
+};
 use crate::{api::Parts, ingress::Claim};
 
 /// Keepalive interval for nodes that follow the cluster's state.
 const SIGN_EVERY: Duration = Duration::from_secs(3);
+
+type BackupMessages = BoxStream<'static, Result<v1::BackupMessage, Status>>;
 
 pub(super) struct RaftApi {
     /// `None` during bootstrap.
@@ -147,6 +156,23 @@ impl Raft for RaftApi {
             }
         });
         Ok(Response::new(heading.chain(pages).boxed()))
+    }
+
+    type ReadBackupStream = BackupMessages;
+
+    async fn read_backup(
+        &self,
+        request: Request<v1::ReadBackupRequest>,
+    ) -> Result<Response<BackupMessages>, Status> {
+        let claim = check_speaker(&request, request.get_ref().hello.as_ref())?;
+        let mut request = request.into_inner();
+        self.network()?.check_order(request.hello.take())?;
+        claim.confirm();
+        let shard = self.parts()?.admin.backups.read_for_peer(request).await.map_err(status_of)?;
+        let encode = |response: v1::ReadShardResponse| v1::BackupMessage {
+            response: response.encode_to_vec().into(),
+        };
+        Ok(Response::new(backup::responses(shard).map_ok(encode).boxed()))
     }
 
     async fn read_events(

@@ -119,6 +119,8 @@ async fn members_calls(
     let scan =
         v1::ScanShardRequest { hello: said(), group: 1, slots: vec![0], ..Default::default() };
     outcomes.push(raft.scan_shard(scan).await.err());
+    let backup = v1::ReadBackupRequest { hello: said(), ..Default::default() };
+    outcomes.push(raft.read_backup(backup).await.err());
     let watch = v1::WatchMetaRequest { hello: said(), ..Default::default() };
     outcomes.push(raft.watch_meta(watch).await.err());
     let plugin = v1::FetchPluginRequest { hello: said(), ..Default::default() };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, future, stream::BoxStream};
 use raft_kv_proto::{keyspace::KEYSPACE_METADATA, v1};
-use raft_kv_service::{ServiceError, ShardStream, current_keyspace};
+use raft_kv_service::{BackupStream, ServiceError, current_keyspace};
 use raft_kv_topology::KeyspaceId;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -35,7 +35,7 @@ pub(super) fn in_named_keyspace<T>(request: Request<T>) -> Result<T, Status> {
 }
 
 /// Reads the shard one block ahead of the client. Only a complete stream ends with OK.
-pub(super) fn responses(shard: ShardStream) -> Responses {
+pub(in crate::api::grpc) fn responses(shard: BackupStream) -> Responses {
     let (sender, receiver) = mpsc::channel(1);
     let sending = tokio::spawn(send_all(shard, sender));
     let failure = sending.into_stream().filter_map(|ended| {
@@ -46,7 +46,7 @@ pub(super) fn responses(shard: ShardStream) -> Responses {
 }
 
 async fn send_all(
-    mut shard: ShardStream,
+    mut shard: BackupStream,
     sender: mpsc::Sender<v1::ReadShardResponse>,
 ) -> Result<(), Status> {
     while let Some(response) = shard.next().await.map_err(status_of)? {

@@ -25,7 +25,7 @@ impl Cuts for CutsApi {
         let request = shard.unwrap_or_default();
         let (slot, _) = raft_kv_proto::rows::split_mail_mark(request.slot);
         audit::describe(&format!("slot {slot}, {}", request.content().as_str_name()));
-        let shard = self.0.read_cut(cut, request).await.map_err(status_of)?;
+        let shard = self.0.read(Some(cut), request).await.map_err(status_of)?;
         Ok(Response::new(backup::responses(shard)))
     }
 
