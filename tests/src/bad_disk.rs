@@ -24,7 +24,7 @@ impl BadDisk {
         fs::write(&library, COMPILED.get_or_init(compile)).unwrap();
         let disk = Self { file: node.folder().join("bad_disk"), full: node.folder().join("full") };
         node.add_env("RAFTKV_FAILPOINTS", format!("little-room=hold({})", disk.full.display()));
-        fs::write(&disk.file, 0u64.to_ne_bytes()).unwrap();
+        fs::write(&disk.file, [0_u8; 16]).unwrap();
         node.add_env("LD_PRELOAD", library.display().to_string());
         node.add_env("RAFTKV_TEST_BAD_DISK", disk.file.display().to_string());
         disk
@@ -37,10 +37,15 @@ impl BadDisk {
 
     /// Each sync takes this much longer.
     pub fn slow(&self, by: Duration) {
+        self.slow_from(0, by);
+    }
+
+    /// Each sync that covers at least this many bytes of the Raft log takes this much longer.
+    pub fn slow_from(&self, bytes: u64, by: Duration) {
         let ms = u64::try_from(by.as_millis()).unwrap_or(u64::MAX);
         // Writes in place, because the node has mapped the file.
         let file = fs::File::options().write(true).open(&self.file).unwrap();
-        file.write_all_at(&ms.to_ne_bytes(), 0).unwrap();
+        file.write_all_at([ms, bytes].map(u64::to_ne_bytes).as_flattened(), 0).unwrap();
     }
 
     pub fn fill(&self) {

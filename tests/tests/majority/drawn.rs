@@ -36,8 +36,8 @@ enum Resource {
         others: usize,
         harm: Harm,
     },
-    /// Each sync takes this much longer.
-    Disk(Duration),
+    /// Each sync of at least this many bytes takes this much longer.
+    Disk(u64, Duration),
     Process,
 }
 
@@ -66,7 +66,8 @@ impl Fault {
         let links = Resource::Links { outward, inward, others: random.random_range(1..=2), harm };
         let mut time = |ms: RangeInclusive<u64>| Duration::from_millis(random.random_range(ms));
         let (slow, rhythm) = (time(600..=1200), [time(4000..=6000), time(1500..=3000)]);
-        let disks = [Duration::MAX, slow].map(Resource::Disk);
+        let least_bytes = if random.random() { random.random_range(4000..16_000) } else { 0 };
+        let disks = [Duration::MAX, slow].map(|delay| Resource::Disk(least_bytes, delay));
         let all = [links, links, links, links, links, disks[0], disks[1], Resource::Process];
         let resource = *all.choose(random).unwrap();
         // A process that is stopped at its start is a dead one.
@@ -83,8 +84,10 @@ impl Fault {
                     harm.strike(link);
                 }
             }
-            Resource::Disk(delay) => {
-                cluster.disk(VICTIM).slow(if is_failing { delay } else { Duration::ZERO });
+            Resource::Disk(bytes, delay) => {
+                cluster
+                    .disk(VICTIM)
+                    .slow_from(bytes, if is_failing { delay } else { Duration::ZERO });
             }
             Resource::Process => {
                 cluster.node(VICTIM).signal(if is_failing { Signal::STOP } else { Signal::CONT });
