@@ -54,8 +54,11 @@ async fn back_up_through(endpoint: String, least_bytes: usize) {
         Some(taken.cut).filter(|cut| *cut != 0)
     })
     .await;
-    let at_cut = admin.read_cut(cut, Default::default()).await;
-    for opened in [at_cut, admin.read_shard(Default::default()).await] {
+    for cut in [Some(cut), None] {
+        let opened = match cut {
+            Some(cut) => admin.read_cut(cut, Default::default()).await,
+            None => admin.read_shard(Default::default()).await,
+        };
         let ((_, mut stream), mut bytes) = (opened.unwrap(), 0);
         while let Some(message) = stream.next().await.unwrap() {
             bytes += message.rows.len();
@@ -87,7 +90,6 @@ async fn a_node_that_catches_up_forwards_its_reads_and_backups_and_shows_its_lag
         assert_eq!(cluster.request(2, "GET", "/kv/new", "").text(), "latest");
     }
     assert!(cluster.request(2, "GET", "/kv?prefix=new", "").text().contains("new"));
-    back_up_through(cluster.node(2).endpoint(), 100 * value.len()).await;
     wait_for_status(&cluster, 1, "node3 lags by up to");
     wait_for("the node's own reports", SOON, || {
         let metrics = Metrics::of(cluster.node(2));
@@ -96,6 +98,7 @@ async fn a_node_that_catches_up_forwards_its_reads_and_backups_and_shows_its_lag
             && cluster.request(2, "GET", "/readyz?verbose", "").text().contains("lagging");
         is_shown.then_some(())
     });
+    back_up_through(cluster.node(2).endpoint(), 100 * value.len()).await;
     cluster.heal();
     cluster.wait_until_ready();
 }

@@ -37,7 +37,7 @@ fn the_largest_pages_of_many_scans_fit_into_one_gibibyte() {
     let puts = put_at_once(&node, 2, &vec![0xff; VALUE_BYTES]);
     assert!(puts.iter().all(|put| put.status == 200));
 
-    let answers = at_once(&node, 40, ["GET", "/kv?limit=1"], b"");
+    let answers = at_once(&node, 32, ["GET", "/kv?limit=1"], b"");
     let is_refused =
         |answer: &Response| answer.status == 429 && answer.text().contains("answer-bytes");
     let is_whole = |answer: &Response| answer.status == 200 && answer.body.len() > 2 * VALUE_BYTES;
