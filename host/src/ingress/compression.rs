@@ -15,6 +15,7 @@ use std::{
 
 use futures::{FutureExt, TryFutureExt};
 use http::{HeaderName, HeaderValue, Request};
+use raft_kv_common::bounds::Bound;
 use raft_kv_service::MAX_MODULE_BYTES;
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
@@ -51,6 +52,8 @@ pub(super) struct Compressed {
     pub(super) most_sent: usize,
     /// The longest message that is inflated. Its handler may have a lower limit.
     pub(super) most_inflated: usize,
+    /// The refusal of a longer message names it.
+    pub(super) bound: Bound,
     /// It is charged for the bytes that inflating adds.
     pub(super) account: Option<Arc<Account>>,
     /// A pipeline opens whatever its caller's debt, and charges its decoded operations itself.
@@ -86,9 +89,13 @@ pub(super) fn check(
         // Such a message needs neither a thread nor a part of the budget.
         None => (SHORT_BYTES, STRANGER_BYTES),
     };
+    let bound = match class.kind {
+        Kind::HealthCheck | Kind::HealthWatch => Bound::HealthCalls,
+        _ => Bound::RequestBytes,
+    };
     let account = head.extensions().get::<Arc<Account>>().cloned();
     let is_pipeline = class.kind == Kind::Pipeline;
-    let call = Compressed { encoding, most_sent, most_inflated, account, is_pipeline };
+    let call = Compressed { encoding, most_sent, most_inflated, bound, account, is_pipeline };
     head.extensions_mut().insert(call);
     Ok(())
 }

@@ -152,6 +152,7 @@ async fn a_message_that_expands_to_256_mib_is_refused_without_its_memory() {
     }
     let (_, of_stranger) = call(&node, HEALTH, "gzip", framed(1, &member.repeat(512))).await.status;
     assert!(of_stranger.contains("at most 1024 bytes"), "{of_stranger}");
+    assert!(of_stranger.contains("(health-calls)"), "{of_stranger}");
     let grown = peak_kibibytes(&node).saturating_sub(before);
     assert!(grown < 64 << 10, "{grown} KiB");
 }

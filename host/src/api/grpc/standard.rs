@@ -12,6 +12,7 @@ use futures::{
     future::{BoxFuture, Shared},
     stream::{self, BoxStream},
 };
+use raft_kv_common::bounds::Bound;
 use raft_kv_interface::generate::protobuf::keyspace_of;
 use tonic::{Status, service::Routes};
 use tonic_health::{
@@ -26,7 +27,7 @@ use tonic_health::{
 use super::{
     HEALTH_WATCH, framing,
     reflection::is_own_service,
-    status::{name_oversized, node_unavailable, oversized_message},
+    status::{name_oversized, node_unavailable, oversized},
 };
 use crate::ingress::EtcdArrival;
 
@@ -91,7 +92,7 @@ pub(super) fn add_to(routes: Routes, reporter: HealthReporter, closing: Closing)
 async fn serve(State(closing): State<Closing>, request: Request, next: Next) -> Response {
     let is_watch = request.uri().path() == HEALTH_WATCH;
     let mut response = next.run(request).await;
-    name_oversized(response.headers_mut(), || oversized_message(NAME_BYTES));
+    name_oversized(response.headers_mut(), || oversized(Bound::HealthCalls, NAME_BYTES));
     match is_watch && !response.headers().contains_key("grpc-status") {
         true => end_watch(response, closing),
         false => response,

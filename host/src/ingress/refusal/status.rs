@@ -41,9 +41,14 @@ pub(crate) fn operation_error(error: ServiceError) -> OperationError {
 
 /// The status of a message that is too long to be decoded.
 pub(crate) fn oversized_message(limit: usize) -> Status {
+    oversized(Bound::RequestBytes, limit)
+}
+
+/// The same for a limit that belongs to another bound.
+pub(crate) fn oversized(bound: Bound, limit: usize) -> Status {
     let (field, limit) = ("request", format!("at most {limit} bytes"));
     let message = format!("the message is too long: {limit} are allowed");
-    status_of(ServiceError::invalid(field, &limit, &Bound::RequestBytes.refusal(&message)))
+    status_of(ServiceError::invalid(field, &limit, &bound.refusal(&message)))
 }
 
 /// The status of an upload that is too long to be decoded.

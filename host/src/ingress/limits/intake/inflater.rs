@@ -23,7 +23,7 @@ use tonic::Status;
 use super::{Arriving, PREFIX_BYTES, Sequel, Unread, message_length, second_message};
 use crate::ingress::{
     compression::{Bill, Compressed, Inflation, SHORT_BYTES},
-    status::{oversized_message, status_of},
+    status::{oversized, status_of},
 };
 
 /// The memory of a decoder.
@@ -84,7 +84,7 @@ impl Inflater {
             }
             State::Announced { message, length } => {
                 if length > self.call.most_inflated {
-                    return Err(oversized_message(self.call.most_inflated).into());
+                    return Err(oversized(self.call.bound, self.call.most_inflated).into());
                 }
                 self.hold(length.max(message.len())).await?;
                 let inflation = Inflation::new(self.call.encoding, message, Bill::default());
@@ -115,7 +115,7 @@ impl Inflater {
             return Ok([&prefix[..], &part[..]].concat().into());
         }
         if length > self.call.most_sent {
-            return Err(oversized_message(self.call.most_sent).into());
+            return Err(oversized(self.call.bound, self.call.most_sent).into());
         }
         let message = self.read(length).await?;
         Ok(self.measure(message).await?)

@@ -8,6 +8,7 @@ use flate2::{
 };
 use futures::StreamExt;
 use http_body_util::BodyExt;
+use raft_kv_common::bounds::Bound;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tonic::Code;
 
@@ -38,7 +39,14 @@ fn compressed(encoding: Encoding, message: &[u8]) -> Vec<u8> {
 }
 
 fn call(encoding: Encoding) -> Compressed {
-    Compressed { encoding, most_sent: MOST, most_inflated: MOST, account: None, is_pipeline: false }
+    Compressed {
+        encoding,
+        most_sent: MOST,
+        most_inflated: MOST,
+        bound: Bound::RequestBytes,
+        account: None,
+        is_pipeline: false,
+    }
 }
 
 fn inflated(arriving: Arriving, encoding: Encoding, sent: &[u8], piece_bytes: usize) -> Body {
