@@ -34,8 +34,10 @@ impl Rule {
     /// The link to a node, on any path: a connection broke although the node kept running.
     pub const LINK: Rule = Rule::new(2, 120, [10, 40]);
     /// The same link: the network held up a connection. Only keep-alives show that, so the hold has to outlast
-    /// the gaps between the few that are hit.
-    pub const STALLS: Rule = Rule::new(3, 20, [30, 40]);
+    /// the gaps between the few that are hit. A loss of 1 % hits one keep-alive in 25 s, and seldom meets this rule.
+    pub const STALLS: Rule = Rule::new(5, 20, [30, 40]);
+    /// The same stalls, by a rule that such a loss meets all the time. The link is not avoided for that.
+    pub const LOSS: Rule = Rule::new(3, 120, [120, 120]);
     /// A node: most shards had no majority that it reached.
     pub const REACH: Rule = Rule::new(4, 10, [1, 4]);
     /// A replica: it was behind its leader by more than an election timeout.

@@ -66,6 +66,8 @@ pub(super) struct Peer {
     link_record: Mutex<TrackRecord>,
     /// The stalls of those connections.
     stall_record: Mutex<TrackRecord>,
+    /// The same stalls, by a rule that fewer of them meet.
+    loss_record: Mutex<TrackRecord>,
     /// The failures of the direct path.
     pub(super) path_record: Mutex<TrackRecord>,
 }
@@ -109,6 +111,7 @@ impl Peer {
             start: AtomicU64::new(0),
             link_record: Mutex::new(TrackRecord::new(Rule::LINK)),
             stall_record: Mutex::new(TrackRecord::new(Rule::STALLS)),
+            loss_record: Mutex::new(TrackRecord::new(Rule::LOSS)),
             path_record: Mutex::new(TrackRecord::new(Rule::PATH)),
         }
     }
@@ -165,6 +168,7 @@ impl Peer {
         } else {
             *self.link_record.lock() = TrackRecord::new(Rule::LINK);
             *self.stall_record.lock() = TrackRecord::new(Rule::STALLS);
+            *self.loss_record.lock() = TrackRecord::new(Rule::LOSS);
             self.latest.forget();
         }
     }
@@ -178,6 +182,7 @@ impl Peer {
     /// Notes that the network held up a connection while both nodes ran. If that keeps happening, the direct path
     /// has failed too.
     pub(super) fn note_stall(&self) {
+        self.loss_record.lock().note(true, Instant::now());
         self.note_failure(&self.stall_record, true);
     }
 
@@ -192,6 +197,11 @@ impl Peer {
     pub(super) fn is_unsteady(&self) -> bool {
         let now = Instant::now();
         [&self.link_record, &self.stall_record].iter().any(|it| it.lock().is_failing(now))
+    }
+
+    /// Whether its connections stall at least now and then.
+    pub(super) fn is_lossy(&self) -> bool {
+        self.loss_record.lock().is_failing(Instant::now())
     }
 
     /// Whether it has been unsteady lately.

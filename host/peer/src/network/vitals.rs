@@ -75,6 +75,9 @@ pub struct Vitals {
     /// When it sent this keep-alive, counted from the start of the connection. Release 0.3.0 does not say.
     #[prost(uint64, optional, tag = "17")]
     pub sent_ms: Option<u64>,
+    /// The nodes whose connections from this one stall at least now and then.
+    #[prost(string, repeated, tag = "18")]
+    pub lossy_links: Vec<String>,
 }
 
 /// The latest vitals of one node.
@@ -141,7 +144,9 @@ impl Network {
         let broken = broken.map(|it| (it.config.node_id.clone(), it.relay().unwrap_or_default()));
         let unsteady = peers.values().filter(|peer| peer.is_unsteady()).take(MAX_BROKEN_LINKS);
         let unsteady_links = unsteady.map(|peer| peer.config.node_id.clone()).collect();
-        Vitals { broken_links: broken.collect(), unsteady_links, ..vitals }
+        let lossy = peers.values().filter(|peer| peer.is_lossy()).take(MAX_BROKEN_LINKS);
+        let lossy_links = lossy.map(|peer| peer.config.node_id.clone()).collect();
+        Vitals { broken_links: broken.collect(), unsteady_links, lossy_links, ..vitals }
     }
 
     /// This node's vitals.

@@ -6,11 +6,11 @@ use raft_kv_peer::Vitals;
 
 /// The nodes among `others` whose links with `me` are steady.
 ///
-/// If no two of the others have steady links either, all of them count. The fault is then not this node's, and
-/// every node would be unready for long after the network has recovered.
+/// If no two of the others have *clean* links, which are neither unsteady nor lossy, all of them count. The fault is
+/// then not this node's. Where all links lose packets alike, chance decides which are unsteady at the moment.
 ///
 /// `unheard` are the remaining members. A node whose links keep breaking often lacks the vitals of one. It stays
-/// cut off meanwhile, if another node says that it has a steady link to that member.
+/// cut off meanwhile, if another node says that it has a clean link to that member.
 pub(super) fn steady<'a>(
     me: (&String, &Vitals),
     others: &'a BTreeMap<String, Vitals>,
@@ -19,17 +19,22 @@ pub(super) fn steady<'a>(
     let are_steady = |(one, its): (&String, &Vitals), (other, theirs): (&String, &Vitals)| {
         one != other && !its.unsteady_links.contains(other) && !theirs.unsteady_links.contains(one)
     };
-    let reaches_unheard = |its: &Vitals| {
-        let is_steady = |node: &&String| {
-            !its.unsteady_links.contains(*node) && !its.broken_links.contains_key(*node)
-        };
-        unheard.iter().any(is_steady)
+    let are_clean = |(one, its): (&String, &Vitals), (other, theirs): (&String, &Vitals)| {
+        one != other && has_clean_link(its, other) && has_clean_link(theirs, one)
     };
-    let has_steady_pair =
-        others.iter().any(|one| others.iter().any(|other| are_steady(one, other)))
-            || (me.1.is_cut_off && others.values().any(reaches_unheard));
-    let counted = others.iter().filter(|other| !has_steady_pair || are_steady(me, *other));
+    let reaches_unheard = |its: &Vitals| {
+        unheard
+            .iter()
+            .any(|node| has_clean_link(its, node) && !its.broken_links.contains_key(*node))
+    };
+    let has_clean_pair = others.iter().any(|one| others.iter().any(|other| are_clean(one, other)))
+        || (me.1.is_cut_off && others.values().any(reaches_unheard));
+    let counted = others.iter().filter(|other| !has_clean_pair || are_steady(me, *other));
     counted.map(|(node, _)| node).collect()
+}
+
+fn has_clean_link(from: &Vitals, to: &str) -> bool {
+    !from.unsteady_links.iter().chain(&from.lossy_links).any(|node| node == to)
 }
 
 #[cfg(test)]
@@ -55,6 +60,18 @@ mod tests {
         assert_eq!(counted(["b", "", ""]), "c");
         assert_eq!(counted(["", "a", "a"]), "");
         assert_eq!(counted(["bc", "ac", "ab"]), "bc");
+    }
+
+    #[test]
+    fn a_node_is_not_cut_off_while_the_others_lose_packets_too() {
+        let [a, b, c] = ["a", "b", "c"].map(String::from);
+        let own = Vitals { unsteady_links: vec![b.clone(), c.clone()], ..Vitals::default() };
+        let counted = |lossy: &String| {
+            let its = Vitals { lossy_links: vec![lossy.clone()], ..Vitals::default() };
+            let others = BTreeMap::from([(b.clone(), its), (c.clone(), Vitals::default())]);
+            steady((&a, &own), &others, &[]).len()
+        };
+        assert_eq!([counted(&a), counted(&c)], [0, 2]);
     }
 
     #[test]
