@@ -36,9 +36,9 @@ thread_local! {
     static KEPT: RefCell<Option<Vec<Share>>> = const { RefCell::new(None) };
 }
 
-/// The answers that a node holds.
+/// The answers that a node holds. The second field counts the shares of [one answer](Answers::for_one_answer).
 #[derive(Clone)]
-pub struct Answers(Arc<Inner>);
+pub struct Answers(Arc<Inner>, Option<Arc<AtomicUsize>>);
 
 struct Inner {
     held: AtomicUsize,
@@ -68,7 +68,13 @@ impl Answers {
 
     pub(super) fn within(limits: &RequestLimits) -> Self {
         let (limit, margin) = (limits.answer_bytes, limits.answer_margin_bytes);
-        Answers(Arc::new(Inner { held: AtomicUsize::new(0), limit, margin, freed: Notify::new() }))
+        let inner = Inner { held: AtomicUsize::new(0), limit, margin, freed: Notify::new() };
+        Answers(Arc::new(inner), None)
+    }
+
+    /// The same budget, for an answer that has many shares. They do not keep each other from growing.
+    pub(crate) fn for_one_answer(&self) -> Self {
+        Answers(Arc::clone(&self.0), Some(Arc::default()))
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -127,6 +133,9 @@ impl Answers {
 
     /// Counts `bytes` against the budget until the share is dropped.
     pub fn share(&self, bytes: usize) -> Share {
+        if let Some(own) = &self.1 {
+            own.fetch_add(bytes, Relaxed);
+        }
         self.0.held.fetch_add(bytes, Relaxed);
         Share { bytes, answers: self.clone() }
     }
@@ -168,14 +177,15 @@ impl Share {
     }
 
     /// Resizes the share of an answer that is being made. Many of those can begin while there is room, so this
-    /// bounds their sum. The share itself does not count, so that the largest answer is made on an idle node.
+    /// bounds their sum. The answer itself does not count, so that the largest answer is made on an idle node.
     ///
     /// # Errors
     /// If it would grow although the other answers are at the ceiling.
     pub fn try_set(&mut self, bytes: usize) -> Result<(), ServiceError> {
         let ceiling = CEILING_MARGINS * self.answers.0.margin;
         let grows = bytes > self.bytes && bytes >= COUNTED_BYTES;
-        if grows && self.answers.excess_bytes().saturating_sub(self.bytes) >= ceiling {
+        let own_bytes = self.answers.1.as_ref().map_or(self.bytes, |own| own.load(Relaxed));
+        if grows && self.answers.excess_bytes().saturating_sub(own_bytes) >= ceiling {
             return Err(ServiceError::of_bound(Bound::AnswerBytes));
         }
         self.set(bytes);
@@ -200,8 +210,11 @@ impl Drop for Share {
                 });
             }
         });
-        let Answers(inner) = &self.answers;
+        let Answers(inner, own) = &self.answers;
         let before = inner.held.fetch_sub(self.bytes, Relaxed);
+        if let Some(own) = own {
+            own.fetch_sub(self.bytes, Relaxed);
+        }
         if before >= inner.limit && before - self.bytes < inner.limit {
             inner.freed.notify_waiters();
         }
@@ -284,6 +297,19 @@ mod tests {
         second.try_set(1 << 19).unwrap();
         drop(first);
         second.try_set(2 << 20).unwrap();
+    }
+
+    #[test]
+    fn the_shares_of_one_answer_do_not_stop_each_other() {
+        let answers = Answers::new(1 << 20);
+        let scan = answers.for_one_answer();
+        let (mut first, mut second) = (scan.share(0), scan.share(0));
+        first.try_set(500 << 20).unwrap();
+        second.try_set(1 << 20).unwrap();
+        assert!(answers.share(0).try_set(1 << 20).is_err());
+        drop(first);
+        let _other = answers.share(400 << 20);
+        assert!(second.try_set(2 << 20).is_err());
     }
 
     #[test]

@@ -35,7 +35,7 @@ use tonic::Streaming;
 use super::KvFront;
 use crate::{
     CallOptions, Caller, Consistency, ServiceError,
-    admission::{Admission, ScanCounting, Share, check_length, timed},
+    admission::{Admission, Answers, ScanCounting, Share, check_length, timed},
     routing::{KeyspaceRoute, Routing},
 };
 use local::LocalScan;
@@ -216,8 +216,8 @@ impl Scanner {
 }
 
 impl Part {
-    fn new(source: Source, admission: &Admission) -> Self {
-        let share = admission.answers.share(0);
+    fn new(source: Source, answers: &Answers) -> Self {
+        let share = answers.share(0);
         let (pairs, passed, positions) = Default::default();
         Part { source, pairs, share, more: true, passed, positions }
     }
@@ -374,7 +374,8 @@ impl KvFront {
         let slots: Vec<Slot> = distinct.into_iter().map(Slot).collect();
         let local = self.local_part(route, &slots, &request, asked.keeps_time).await?;
         let left = request.limit.unwrap_or(u64::MAX);
-        let parts = vec![self.part_here(&request, vec![local])];
+        let answers = self.admission.answers.for_one_answer();
+        let parts = vec![Part::here(&request, vec![local], &answers)];
         // The node that asked counts the scan.
         Ok(Scanner { request, parts, state: Bytes::new(), left, counting: ScanCounting::default() })
     }

@@ -20,7 +20,7 @@ use raft_lite::{GroupId, Rejection, RequestError};
 use super::{KvFront, LocalScan, Part, ScanRequest, Source, deadlines::Deadlines};
 use crate::{
     Consistency, ServiceError,
-    admission::ScanCounting,
+    admission::{Answers, ScanCounting},
     moments::{Agreement, continues, position_of, state_of},
     proposals::MovedOn,
     retry::backoff,
@@ -39,6 +39,19 @@ pub(super) struct Snapshot {
     position: ReadPosition,
     /// The Unix time from which its TTLs count.
     unix_ms: u64,
+}
+
+impl Part {
+    pub(super) fn here(request: &ScanRequest, snapshots: Vec<Snapshot>, answers: &Answers) -> Self {
+        let positions = snapshots.iter().map(|snapshot| snapshot.position).collect();
+        let deadlines = snapshots.first().filter(|_| request.one_moment).map(|first| Deadlines {
+            keyspace: first.keyspace,
+            unix_ms: snapshots.iter().map(|snapshot| snapshot.unix_ms).collect(),
+        });
+        let shards = snapshots.into_iter().map(|one| (one.reader, one.slots)).collect();
+        let scan = LocalScan::new(request.clone(), shards, deadlines, answers);
+        Part { positions, ..Part::new(Source::Here(Some(Box::new(scan))), answers) }
+    }
 }
 
 impl KvFront {
@@ -107,30 +120,21 @@ impl KvFront {
         request: &ScanRequest,
         keeps_time: bool,
     ) -> Result<Vec<Part>, ServiceError> {
+        let answers = &self.admission.answers.for_one_answer();
         let (mut here, mut elsewhere) = (Vec::new(), Vec::new());
-        for (route, slots) in routes {
+        for routed in routes {
+            let (route, slots) = routed;
             match self.routing.is_elsewhere(route) {
                 false => here.push(self.local_part(route, slots, request, keeps_time)),
-                true => elsewhere.push(self.remote_part(route, slots, request, keeps_time)),
+                true => elsewhere.push(self.remote_part(routed, request, keeps_time, answers)),
             }
         }
         let local = try_join_all(here).await?;
         let mut parts = try_join_all(elsewhere).await?;
         if !local.is_empty() {
-            parts.push(self.part_here(request, local));
+            parts.push(Part::here(request, local, answers));
         }
         Ok(parts)
-    }
-
-    pub(super) fn part_here(&self, request: &ScanRequest, snapshots: Vec<Snapshot>) -> Part {
-        let positions = snapshots.iter().map(|snapshot| snapshot.position).collect();
-        let deadlines = snapshots.first().filter(|_| request.one_moment).map(|first| Deadlines {
-            keyspace: first.keyspace,
-            unix_ms: snapshots.iter().map(|snapshot| snapshot.unix_ms).collect(),
-        });
-        let shards = snapshots.into_iter().map(|one| (one.reader, one.slots)).collect();
-        let scan = LocalScan::new(request.clone(), shards, deadlines, &self.admission.answers);
-        Part { positions, ..Part::new(Source::Here(Some(Box::new(scan))), &self.admission) }
     }
 
     /// The shards that a scan runs over, each with the slots in question.
@@ -192,10 +196,10 @@ impl KvFront {
 
     async fn remote_part(
         &self,
-        route: &ShardRoute,
-        slots: &[Slot],
+        (route, slots): &Routed,
         request: &ScanRequest,
         keeps_time: bool,
+        answers: &Answers,
     ) -> Result<Part, ServiceError> {
         let passing = || ServiceError::of_rejection(Rejection::SlotNotOwned, &route.name);
         let node = self
@@ -225,7 +229,7 @@ impl KvFront {
             let resource = format!("a replica of shard {} is busy ({bounds})", route.name);
             ServiceError::exhausted(resource)
         })?;
-        let mut part = Part::new(Source::Elsewhere(Box::new(pages)), &self.admission);
+        let mut part = Part::new(Source::Elsewhere(Box::new(pages)), answers);
         if request.consistency == Consistency::Linearizable {
             // The first page has the position.
             part.fill(&self.admission, self.admission.deadline(request.options())).await?;
