@@ -10,6 +10,9 @@ use std::{
 /// The folder that a new ext4 volume has at its root. It belongs to root, and others cannot read it.
 pub const LOST_AND_FOUND: &str = "lost+found";
 
+/// The folder of a node's history, within that of its database.
+pub const HISTORY_FOLDER: &str = "history";
+
 /// The paths in a folder, without [`LOST_AND_FOUND`].
 pub fn entries_of(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let paths = fs::read_dir(folder)?.map(|entry| Ok(entry?.path()));
@@ -65,7 +68,8 @@ pub fn draft_of(path: &Path) -> PathBuf {
 }
 
 /// The total size of the files below a folder. Files that vanish meanwhile count as zero. Links to
-/// folders are followed at the top level only.
+/// folders are followed at the top level only. [`HISTORY_FOLDER`] is left out: most of its files are hard
+/// links to others.
 pub fn folder_bytes(path: &Path) -> u64 {
     bytes_below(path, true)
 }
@@ -79,5 +83,5 @@ fn bytes_below(path: &Path, follows_links: bool) -> u64 {
         Ok(metadata) => metadata.len(),
         Err(_) => 0,
     };
-    entries.flatten().map(size).sum()
+    entries.flatten().filter(|entry| entry.file_name() != HISTORY_FOLDER).map(size).sum()
 }

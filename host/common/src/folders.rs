@@ -7,13 +7,16 @@ use std::{
     collections::BTreeMap,
     fs, io,
     path::{Path, PathBuf},
-    sync::atomic::{AtomicU64, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::refusals::Refusals;
+use crate::{refusals::Refusals, spare::Spare};
 
 /// The free space that an outgoing snapshot must leave, or half the usual reserve if that is less.
 /// It may use the rest of the reserve, because that is the only way to relieve a nearly full node.
@@ -29,6 +32,7 @@ pub struct SnapshotFolders {
     reserve_bytes: u64,
     /// The database's folder, which may be on another disk, and the bytes that have to stay free there.
     database: Option<(PathBuf, u64)>,
+    spare: Option<Arc<Spare>>,
     /// Bytes reserved but not yet written, by folder id.
     arriving: Mutex<BTreeMap<u64, u64>>,
     /// The outgoing snapshots, by folder id.
@@ -68,6 +72,7 @@ impl SnapshotFolders {
             next,
             reserve_bytes: 0,
             database: None,
+            spare: None,
             arriving,
             own: Mutex::default(),
             received,
@@ -83,6 +88,11 @@ impl SnapshotFolders {
     /// Fetches only snapshots that also fit into the database in `folder`, and leave `reserve_bytes` free there.
     pub fn for_database(self, folder: PathBuf, reserve_bytes: u64) -> Self {
         SnapshotFolders { database: Some((folder, reserve_bytes)), ..self }
+    }
+
+    /// Counts these bytes as free.
+    pub fn counting_free(self, spare: Arc<Spare>) -> Self {
+        SnapshotFolders { spare: Some(spare), ..self }
     }
 
     /// The snapshots that failed here.
@@ -101,7 +111,8 @@ impl SnapshotFolders {
     /// If the disk has no room for it beside the other reservations.
     pub fn create_for_fetched(&self, bytes: u64) -> io::Result<(u64, PathBuf)> {
         if let Some((folder, reserve_bytes)) = &self.database {
-            check_fit(folder, bytes, *reserve_bytes, &self.arriving.lock())?;
+            let disk = (folder.as_path(), self.free_at(folder)?);
+            check_fit(disk, bytes, *reserve_bytes, &self.arriving.lock())?;
         }
         self.create_for(bytes, self.reserve_bytes)
     }
@@ -152,12 +163,17 @@ impl SnapshotFolders {
     }
 
     fn free(&self) -> io::Result<u64> {
-        free_bytes(&self.path)
+        self.free_at(&self.path)
+    }
+
+    fn free_at(&self, folder: &Path) -> io::Result<u64> {
+        let spare = self.spare.as_ref().map_or(0, |spare| spare.on_disk_of(folder));
+        Ok(free_bytes(folder)?.saturating_add(spare))
     }
 
     fn create_for(&self, bytes: u64, reserve_bytes: u64) -> io::Result<(u64, PathBuf)> {
         let mut arriving = self.arriving.lock();
-        check_fit(&self.path, bytes, reserve_bytes, &arriving)?;
+        check_fit((&self.path, self.free()?), bytes, reserve_bytes, &arriving)?;
         let (id, folder) = self.create()?;
         arriving.insert(id, bytes);
         Ok((id, folder))
@@ -216,12 +232,11 @@ fn free_bytes(folder: &Path) -> io::Result<u64> {
 
 /// Checks that a folder's disk has room for a snapshot beside those on their way.
 fn check_fit(
-    folder: &Path,
+    (folder, free): (&Path, u64),
     bytes: u64,
     reserve_bytes: u64,
     arriving: &BTreeMap<u64, u64>,
 ) -> io::Result<()> {
-    let free = free_bytes(folder)?;
     let others = arriving.values().fold(0, |sum: u64, bytes| sum.saturating_add(*bytes));
     if bytes <= free.saturating_sub(others.saturating_add(reserve_bytes)) {
         return Ok(());

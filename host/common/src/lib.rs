@@ -12,5 +12,6 @@ pub mod failpoint;
 pub mod files;
 pub mod folders;
 pub mod refusals;
+pub mod spare;
 pub mod trace;
 pub mod track_record;

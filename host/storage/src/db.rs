@@ -21,6 +21,7 @@ use super::{
     flushes::Flushes,
     garbage::Ledger,
     health::Failure,
+    history::{History, Rebuild},
     iterator::{RowIterator, bounded},
     key_index::KeyIndexes,
     keys::{self, DATA_PREFIX_LEN, SessionKey},
@@ -29,7 +30,7 @@ use super::{
     row_cache::{Reach, RowCache},
     tombstones::Litter,
     view::Found,
-    write_buffer::WriteBuffer,
+    write_buffer::{Batch, WriteBuffer},
     write_set::WriteSet,
 };
 
@@ -58,6 +59,9 @@ pub enum StorageError {
     /// A group's record is corrupt.
     #[error("the record of group {group} is damaged: {reason}")]
     Damaged { group: GroupId, reason: String },
+    /// History lacks a state, or cannot go on yet. This stops no replica.
+    #[error("{0}")]
+    History(String),
 }
 
 impl StorageError {
@@ -88,6 +92,9 @@ pub struct Storage {
     pub(super) litter: Litter,
     pub(super) disk_waits: DiskWaits,
     pub(super) failure: OnceLock<Failure>,
+    pub(super) history: History,
+    /// Set in a scratch database, whose folder stays until this is dropped: after `db`.
+    pub(super) rebuild: Option<Arc<Rebuild>>,
 }
 
 impl Storage {
@@ -109,7 +116,7 @@ impl Storage {
         Self::opened(DB::open_for_read_only(&options, path, false), path, options, no_memory)
     }
 
-    fn opened(
+    pub(super) fn opened(
         db: Result<DB, rocksdb::Error>,
         path: &Path,
         options: Options,
@@ -132,7 +139,14 @@ impl Storage {
             litter: Litter::default(),
             disk_waits: DiskWaits::default(),
             failure: OnceLock::new(),
+            history: History::new(path, &settings),
+            rebuild: None,
         })
+    }
+
+    /// The earlier states of this database.
+    pub fn history(&self) -> &History {
+        &self.history
     }
 
     /// The latest value of a stored key. A row leaves the buffer only once the database has it.
@@ -158,9 +172,13 @@ impl Storage {
         let WriteSet { batch, keys, data_keys, deletes, sizable, .. } = writes;
         let deleted = deletes.map(|deletes| self.measure(&deletes));
         let reach = keys.reach(batch.len());
-        let write =
-            || self.buffer.write(&self.db, batch, |batch| self.indexes.follow(&data_keys, batch));
-        self.watched(self.rows.change(reach, write))?;
+        let complete = |batch: &mut Batch| {
+            self.history.note_write(batch);
+            self.indexes.follow(&data_keys, batch);
+        };
+        let write = || self.buffer.write(&self.db, batch, complete);
+        self.watched(self.rows.change(reach, write))
+            .inspect_err(|_| self.history.note_refused())?;
         if let Some(deleted) = deleted {
             self.note_deleted(deleted);
         }
@@ -387,8 +405,10 @@ impl Storage {
 impl Drop for Storage {
     /// RocksDB flushes its memtables when it closes. Rows that miss that are replayed from the Raft log.
     fn drop(&mut self) {
-        _ = self.spill();
-        self.save_shares();
+        if self.rebuild.is_none() {
+            _ = self.spill();
+            self.save_shares();
+        }
     }
 }
 

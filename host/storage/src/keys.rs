@@ -72,6 +72,11 @@ pub(super) fn is_written_by_commands(key: &[u8]) -> bool {
     is_in_slot(key) || key.get(2) == Some(&APPLIED_KIND)
 }
 
+/// Whether a stored key is a replica's record or apply state.
+pub(super) fn describes_replica(key: &[u8]) -> bool {
+    !is_in_slot(key) && matches!(key.get(2), Some(&(RECORD_KIND | APPLIED_KIND)))
+}
+
 /// The bounds of everything that is stored in a slot.
 pub(super) fn slot_bounds(slot: Slot) -> [[u8; 2]; 2] {
     let number = slot.0 as u16;

@@ -18,6 +18,7 @@ mod first_keys;
 mod flushes;
 mod garbage;
 mod health;
+mod history;
 mod iterator;
 mod key_index;
 mod keys;
@@ -42,6 +43,10 @@ pub use fence::Fence;
 pub use first_keys::FirstKey;
 pub use garbage::Garbage;
 pub use health::Failure;
+pub use history::{
+    History, HistoryLack, HistoryTerms, JournalPlace, MarkCursor, NewMark, Rebuild, Scrub,
+    remove_history,
+};
 pub use key_index::{IndexedKey, KeyWalk};
 pub use keys::{SessionKey, data_key, group_of};
 pub use offline::copy_database;

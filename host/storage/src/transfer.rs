@@ -162,6 +162,7 @@ impl Storage {
         let replaced = self.measure(&replaced);
         let ingest = || self.db.ingest_external_file_opts(&options, paths);
         self.indexes.bypass(&record.slots, || self.rows.change(Reach::Everything, ingest))?;
+        self.history.note_replaced(&record.slots);
         self.note_deleted(replaced);
         record.slots.iter().for_each(|range| self.shares.lock().note_replaced(*range));
         Ok(())

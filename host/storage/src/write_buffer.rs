@@ -26,7 +26,7 @@ use hashbrown::{HashTable, hash_table::Entry};
 use parking_lot::{Mutex, RwLock};
 use rocksdb::{DB, WriteBatch, WriteOptions};
 
-pub(super) use batch::Batch;
+pub(super) use batch::{Batch, push_to};
 use batch::{SmallBatch, to_write_batch};
 
 /// The largest buffer, counting overwritten versions. A spill takes an applier about two milliseconds.

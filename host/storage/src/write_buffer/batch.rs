@@ -27,6 +27,13 @@ pub(crate) struct SmallBatch {
     pub(super) places: Vec<Place>,
 }
 
+impl SmallBatch {
+    /// Its changes, in order.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (&[u8], Write<'_>)> {
+        self.places.iter().map(|place| (place.key(&self.bytes), place.write(&self.bytes)))
+    }
+}
+
 impl Default for Batch {
     fn default() -> Self {
         Batch::Small(SmallBatch::default())
@@ -86,7 +93,7 @@ pub(super) fn to_write_batch(bytes: &[u8], places: &[Place], room: usize) -> Wri
     batch
 }
 
-fn push_to(batch: &mut WriteBatch, key: &[u8], write: Write<'_>) {
+pub(crate) fn push_to(batch: &mut WriteBatch, key: &[u8], write: Write<'_>) {
     match write {
         Some(value) => batch.put(key, value),
         None => batch.delete(key),
