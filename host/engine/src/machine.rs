@@ -69,6 +69,7 @@ mod steps;
 mod tally;
 mod transaction;
 mod turns;
+mod unmarked;
 mod wakes;
 
 use std::{
@@ -120,7 +121,7 @@ use overlays::Overlays;
 pub use plugin_storage::OverlayStorage;
 pub use plugins::{ExecutorCounts, PluginFileError, PluginStore, plugin_id};
 pub use query::{Freshness, Query, QueryError, QueryReplies, QueryReply, ShardReader};
-pub use query::{RowBlock, RowKind, ShardRows};
+pub use query::{PluginLabel, RowBlock, RowKind, ShardRows};
 pub use query_storage::MAX_SCAN_TIME;
 pub use raft_kv_topology::{Refusal, ShardChange};
 pub use replicas::ReplicaChanges;
@@ -138,6 +139,8 @@ use sizes::{Size, Sizes};
 use snapshots::Snapshots;
 use tally::SharedTally;
 pub use tally::{Tally, UNREADABLE};
+pub use unmarked::Quiet;
+use unmarked::Unmarked;
 pub use wakes::{Wake, WakeCost, WakeTimes};
 
 /// A shard's replica on this node.
@@ -173,6 +176,10 @@ pub struct Shard {
     locks: Locks,
     /// Reset whenever the slots change.
     write_marks: Arc<WriteMarks>,
+    /// Its changes that history has no mark of.
+    unmarked: Arc<Mutex<Unmarked>>,
+    /// Stands in for `plugin` in an earlier state, whose module may be deleted.
+    label: Option<PluginLabel>,
 }
 
 /// A shard's active plugin, with its limits and counters.
@@ -211,6 +218,8 @@ impl Shard {
             mailbox: Arc::default(),
             locks: Locks::default(),
             write_marks: Arc::new(WriteMarks::new(state.applied.index)),
+            unmarked: Arc::new(Mutex::new(Unmarked::new(&state))),
+            label: None,
         }
     }
 
@@ -279,6 +288,8 @@ impl Shard {
             mailbox: Arc::clone(&self.mailbox),
             locks: self.locks.successor(),
             write_marks: Arc::clone(&self.write_marks),
+            unmarked: Arc::clone(&self.unmarked),
+            label: None,
         }
     }
 

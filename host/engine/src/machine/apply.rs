@@ -92,6 +92,7 @@ impl Machine {
             progress.iter().zip(batch)
         {
             shard.write_marks.announce(one, &group.entries);
+            shard.unmarked.lock().note(&group.entries);
             if locks.is_some() {
                 shard.locks.announce_change(state.applied.index);
             }

@@ -249,6 +249,13 @@ impl Machine {
             // A merge may turn on `fresh_instances`.
             kept.limits = limits_of(after.record.allowance);
         }
+        if let Some(child) = &child {
+            *child.unmarked.lock() = shard.unmarked.lock().for_child();
+        }
+        if let Some(source) = absorbed.and_then(|(source, _)| self.shard(source)) {
+            let of_source = *source.unmarked.lock();
+            shard.unmarked.lock().absorb(of_source);
+        }
         let born = child.as_ref().map(|child| child.record.group_descriptor(INITIAL_POSITION));
         if !self.replicas.change_if_here(after, child.map(|child| *child), absorbed) {
             // Another shard absorbed it meanwhile.

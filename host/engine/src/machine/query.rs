@@ -1,6 +1,7 @@
 //! Answering reads from one state of a shard.
 
 mod locked;
+mod past;
 mod rows;
 mod scans;
 
@@ -27,6 +28,7 @@ use super::{
     shipped::is_shipped_kv,
 };
 
+pub use past::PluginLabel;
 pub use rows::{RowBlock, RowKind, ShardRows};
 
 /// Fuel that a query may use on the thread that received it: about a

@@ -3,14 +3,13 @@
 use std::{ops::ControlFlow, sync::Arc};
 
 use prost::Message;
-use raft_kv_sandbox::PluginModule;
 use raft_kv_storage::{ApplyState, OwnedSnapshot, ReadView, ShardDescriptor, Slot};
 use raft_kv_topology::{
     mail::OUTBOX,
     rows::{Digest, ROW_OVERHEAD, push_row},
 };
 
-use super::{QueryError, ShardReader};
+use super::{PluginLabel, QueryError, ShardReader};
 use crate::machine::{contents, sessions::row::saved::SavedShard};
 
 /// The rows of a shard at one position of its log, block by block.
@@ -144,8 +143,8 @@ impl ShardRows {
     }
 
     /// The plugin whose rows these are.
-    pub fn module(&self) -> Option<&PluginModule> {
-        self.reader.shard.module()
+    pub fn plugin_label(&self) -> Option<PluginLabel> {
+        self.reader.plugin_label()
     }
 
     /// Whether the plugin has stored nothing in any of the shard's slots, and they have no messages.
