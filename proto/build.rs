@@ -71,6 +71,7 @@ fn main() -> Result<()> {
         "admin",
         "call_log",
         "cuts",
+        "history",
         "live",
         "locks",
         "workflows",

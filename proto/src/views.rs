@@ -195,6 +195,10 @@ macro_rules! cluster_views {
                 /// the cluster.
                 #[serde(skip_serializing_if = "Option::is_none")]
                 pub user: Option<String>,
+                /// The moment of history just before an activation, a rollback or a deletion, in milliseconds
+                /// since 1970; only for the request that began it.
+                #[serde(skip_serializing_if = "Option::is_none")]
+                pub marked_unix_ms: Option<u64>,
             }
         }
     };

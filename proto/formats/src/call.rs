@@ -6,9 +6,9 @@ use crate::peer::{
     ActivityOrder, BacklogOrder, CatchUpOrder, ChangeOrder, CommandOutcome, CutOrder, CutReport,
     FenceOrder, FlushOrder, FoundOrder, HistoryOrder, LevelOrder, LevelReport, ListOrder,
     LocksOrder, LookOrder, MetaVersionOrder, MoveAnswer, MoveOrder, NodeReport, Order,
-    OrderResponse, OutboxOrder, PluginLogOrder, QueryAnswer, QueryOrder, RecallOrder,
-    ReplicaReport, ReportOrder, RoomOrder, SlotIndexes, SwitchTrial, TransferOrder, TrySwitchOrder,
-    WaitOrder, ZoneTable, order::Kind,
+    OrderResponse, OutboxOrder, PastOrder, PastReport, PluginLogOrder, QueryAnswer, QueryOrder,
+    RecallOrder, ReplicaReport, ReportOrder, RoomOrder, SlotIndexes, SwitchTrial, TransferOrder,
+    TrySwitchOrder, WaitOrder, ZoneTable, order::Kind,
 };
 
 /// An order from one node to another, and the type of its reply.
@@ -98,6 +98,7 @@ call!(CatchUpOrder, CatchUp);
 call!(FenceOrder, Fence);
 call!(LevelOrder, Level, required level: LevelReport);
 call!(CutOrder, Cut, required cut: CutReport);
+call!(PastOrder, Past, required past: PastReport);
 call!(MetaVersionOrder, MetaVersion, required meta_version: u64);
 call!(WaitOrder, Wait, required slot: SlotIndexes);
 call!(ActivityOrder, Activity, view: Bytes);

@@ -350,6 +350,7 @@ fn meta() -> MetaState {
     MetaState {
         keyspaces: Default::default(),
         last_keyspace: Default::default(),
+        history_purges: 0,
         level: raft_kv_formats::FeatureLevel::BASE,
         version: 5,
         slots: 64,

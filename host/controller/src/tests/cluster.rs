@@ -352,6 +352,7 @@ impl Cluster {
             | Kind::Room(_)
             | Kind::Zones(_)
             | Kind::MetaVersion(_)
+            | Kind::Past(_)
             | Kind::Cut(_)
             | Kind::Wait(_)
             | Kind::Activity(_)

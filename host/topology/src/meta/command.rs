@@ -52,7 +52,7 @@ pub(super) fn unknown_command() -> MetaError {
 pub struct MetaCommand {
     #[prost(
         oneof = "Change",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21, 40, 41, 42, 60, 61, 90"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21, 40, 41, 42, 60, 61, 90, 91"
     )]
     pub change: Option<Change>,
     #[prost(oneof = "UserCommand", tags = "70, 71, 72, 73, 74, 75, 76, 77")]
@@ -123,6 +123,9 @@ pub enum Change {
     /// An operation or a shard gets findings.
     #[prost(message, tag = "61")]
     Note(Note),
+    /// Asks all nodes for the purge of history that has this number, unless a later one was asked for.
+    #[prost(uint64, tag = "91")]
+    PurgeHistory(u64),
 }
 
 /// See [`Change::PutPlugin`].

@@ -48,6 +48,26 @@ impl Grants {
         from_first.take_while(move |(of, _)| *of == source).map(|(_, to)| to)
     }
 
+    /// A keyspace and all that grants join with it, in either direction and through others; none if they are more
+    /// than `most`.
+    pub fn joined_with(&self, keyspace: KeyspaceId, most: usize) -> Option<BTreeSet<KeyspaceId>> {
+        let (mut joined, mut known) = (BTreeSet::from([keyspace]), 0);
+        while known < joined.len() {
+            known = joined.len();
+            for (source, to) in self.iter() {
+                if let Grantee::Keyspace(to) = to
+                    && (joined.contains(source) || joined.contains(to))
+                {
+                    joined.extend([*source, *to]);
+                }
+                if joined.len() > most {
+                    return None;
+                }
+            }
+        }
+        Some(joined)
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = &Grant> {
         self.0.iter()
     }

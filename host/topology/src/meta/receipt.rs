@@ -39,8 +39,8 @@ pub struct Receipt {
     /// The request has begun outside meta, and has no outcome yet.
     #[prost(bool, tag = "4")]
     pub is_pending: bool,
-    /// The answer, or the plan of a pending request. Meta does not read it. With `ended`, it is the
-    /// report of that operation, from level 5.
+    /// The answer, or the plan of a pending request. Meta does not read it. With `ended`, the
+    /// report of that operation follows, from level 5.
     #[prost(bytes = "vec", tag = "5")]
     pub answer: Vec<u8>,
     #[prost(message, optional, tag = "6")]
@@ -224,7 +224,8 @@ pub(super) fn note_forgotten(
             report.losses.clear();
             report.breaks.truncate(1);
             report.breaks.iter_mut().for_each(cut);
-            receipt.answer = report.encode_to_vec();
+            // The two messages have different tags, so each can still be decoded.
+            receipt.answer.extend(report.encode_to_vec());
         }
     }
 }

@@ -80,6 +80,8 @@ pub struct MetaState {
     pub keyspaces: Table<KeyspaceId, KeyspaceEntry>,
     /// No keyspace ever had a higher id.
     pub last_keyspace: KeyspaceId,
+    /// The number of the last purge of history. A node that has not finished it erases its own.
+    pub history_purges: u64,
 }
 
 impl MetaState {
@@ -171,6 +173,11 @@ impl MetaState {
             Change::HavePlugin(have) => self.have_plugin(have)?,
             Change::DropPlugin(plugin) => self.drop_plugin(&plugin, None)?,
             Change::RetirePlugin(retire) => self.retire_plugin(retire)?,
+            Change::PurgeHistory(number) => {
+                let before = self.history_purges;
+                self.history_purges = before.max(number);
+                number > before
+            }
             Change::EndShard(end) => self.end_shard(end)?,
             Change::Cancel(id) => {
                 let not_found = MetaError::NotFound { what: "operation", name: id.to_string() };

@@ -89,6 +89,8 @@ struct StoredState {
     access_change: Option<AccessChange>,
     #[prost(btree_map = "string, message", tag = "74")]
     used_names: BTreeMap<String, UsedName>,
+    #[prost(uint64, tag = "91")]
+    history_purges: u64,
 }
 
 /// [`NodeEntry`] as it is stored and sent.
@@ -137,6 +139,7 @@ impl StoredState {
             last_index: state.last_index,
             last_epoch: state.last_epoch.0,
             last_keyspace: state.last_keyspace.0,
+            history_purges: state.history_purges,
             users_version: state.users().version,
             auth_settings: (state.users().version > 0).then_some(state.users().settings),
             access_change: Some(state.last_access_change()).filter(|change| change.version > 0),
@@ -218,6 +221,7 @@ impl MetaState {
             operations,
             keyspaces,
             last_keyspace: KeyspaceId(stored.last_keyspace),
+            history_purges: stored.history_purges,
             join_tokens: stored.join_tokens,
             removed_nodes: stored.removed_nodes,
             receipts: stored.receipts.into_iter().map(|receipt| (receipt.id, receipt)).collect(),
