@@ -34,7 +34,9 @@ use std::{
 
 use futures::{FutureExt, future::BoxFuture};
 use raft_kv_engine::{Machine, PluginStore, Threads, plugin_id};
-use raft_kv_peer::{Dialer, Introduction, Levels, Network, NetworkConfig, PeerConfig};
+use raft_kv_peer::{
+    Dialer, Introduction, Levels, Network, NetworkConfig, PeerConfig, supervisor::supervise,
+};
 use raft_kv_service::{COPY_FILE, LocalNode, NodeInfo, metrics::Metrics};
 use raft_kv_storage::{PluginId, ShardRecord, SnapshotFolders, Storage, node_number};
 use raft_kv_topology::meta::{FolderId, META_GROUP, MetaState, Table};
@@ -160,6 +162,9 @@ const WEB_FILE: &str = "conf.d/web.toml";
 /// Their folder, which is the operator's.
 const FILES_FOLDER: &str = "conf.d";
 
+/// Default time for which history is kept.
+pub const DEFAULT_HISTORY_TIME: Duration = Duration::from_secs(3 * 24 * 3600);
+
 /// Default limit on outgoing snapshot bytes per second.
 pub const DEFAULT_SNAPSHOT_RATE: u64 = 64 << 20;
 
@@ -214,7 +219,7 @@ impl Node {
     }
 
     async fn open(options: NodeOptions) -> Result<Node, NodeError> {
-        let until = options.bootstrap_until;
+        let (until, history_time) = (options.bootstrap_until, options.history_time);
         let NodeOptions { mut config, zone, tenant_limits, workflow_cache_bytes, .. } = options;
         let setup = auth_setup(&config, tenant_limits);
         config.auth.open(setup).map_err(NodeError::Config)?;
@@ -227,7 +232,7 @@ impl Node {
             reserve_bytes: config.disk_reserve_bytes,
             compactions: config.storage.compactions(),
         };
-        disks.check_start()?;
+        disks.check_start(&config.node_id)?;
         let mut folder = DataFolder::open(&config.data_dir, &config.node_id)?;
         addresses::check_move(&config, &folder)?;
         origin::check(&config, &mut folder, &listener).await?;
@@ -237,7 +242,7 @@ impl Node {
         config.auth.keep_issuers().map_err(NodeError::Config)?;
         let identity = folder.identity().cloned().expect("the folder was settled");
         let storage = Arc::new(Storage::open(&config.data_dir.join("state"), config.storage)?);
-        let folders = disks.open_snapshots();
+        let folders = disks.open_snapshots(&storage);
         let folders = Arc::new(folders.map_err(|source| NodeError::Snapshots { source })?);
         let opened = open_machine(&config, &identity, bootstrap, &storage, &folders)?;
         let (machine, default_plugin, copy) = opened;
@@ -276,12 +281,15 @@ impl Node {
             metrics: Arc::clone(&metrics),
             log_bytes: config.raft.node_log_bytes,
         };
-        let disk_watch = watched.start();
+        let mut disk_watch = watched.clone().start();
         let info = node_info(&config, &identity, default_plugin);
         let local = LocalNode { raft, network, machine, levels, metrics, info };
         let sources = inventory::Sources::new(&config, tenant_limits, &listener);
         let parts =
             Arc::new(assembly::construct(&local, copy, &config, zone, tenant_limits, sources));
+        let meta = Arc::clone(&parts.meta);
+        let keep = move || disk::history::run(watched.clone(), Arc::clone(&meta), history_time);
+        disk_watch.spawn(supervise("points", keep));
         let mut following = assembly::start_following(&local, &parts);
         let LocalNode { raft, network, .. } = local;
         let introduction = founding::introduction(&folder, &identity);
@@ -390,6 +398,7 @@ impl Node {
         following.shutdown().await;
         network.stop();
         raft.shutdown();
+        storage.history().settle();
         storage.flush()?;
         Ok(())
     }

@@ -8,6 +8,7 @@ mod cluster;
 mod confirmation;
 mod differences;
 mod faults;
+mod history;
 mod inspection;
 mod join;
 mod keyspace;
@@ -37,6 +38,7 @@ pub use cluster::{
 pub use confirmation::Confirmations;
 pub use differences::Differences;
 pub use faults::Faults;
+pub use history::HistoryFront;
 pub(super) use inspection::NodeLog;
 pub use inspection::{
     ClusterActivity, Inspection, MAX_LOG_LINES, NodeActivity, OperationActivity, PluginActivity,
@@ -67,6 +69,7 @@ pub struct AdminFront {
     pub users: Arc<UserFront>,
     pub confirmations: Arc<Confirmations>,
     pub backups: Arc<BackupFront>,
+    pub history: Arc<HistoryFront>,
     pub status: Arc<StatusFront>,
     pub readiness: Arc<Readiness>,
     pub faults: Arc<Faults>,
@@ -98,14 +101,17 @@ impl AdminFront {
         let readiness = Readiness::new(layers);
         let faults = Faults::new(layers, &confirmations);
         let differences = Differences::new(layers, &(Arc::new(inventory) as _));
+        let backups = BackupFront::new(layers, orders, cuts, &confirmations);
+        let history = HistoryFront::new(layers, orders, cuts, &backups);
         AdminFront {
             cluster: ClusterFront::new(layers, orders, level, &faults),
-            operations: OperationFront::new(layers, &placement, &keyspaces, &shards, &switches),
+            operations: OperationFront::new(
+                layers, &placement, &keyspaces, &shards, &switches, &history,
+            ),
             plugins: Arc::clone(plugins),
             joins: JoinFront::new(layers),
             level: Arc::clone(level),
             users: UserFront::new(layers, &confirmations),
-            backups: BackupFront::new(layers, orders, cuts, &confirmations),
             status: StatusFront::new(layers),
             inspection: Inspection::new(layers, orders),
             scraper: Scraper::new(
@@ -118,6 +124,8 @@ impl AdminFront {
             ),
             node_id: node.info.node_id.clone(),
             meta_client: Arc::clone(&router.meta_client),
+            backups,
+            history,
             keyspaces,
             placement,
             shards,

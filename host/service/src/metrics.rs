@@ -6,6 +6,7 @@
 //! A shard costs at most 25 lines, so that a node with 1,000 shards stays under 30,000. For that
 //! reason no histogram has a `shard` label.
 
+mod history;
 mod keyspace;
 mod node;
 mod operations;
@@ -24,6 +25,7 @@ use std::{
 use parking_lot::Mutex;
 use prometheus::TextEncoder;
 
+pub(crate) use history::HistoryFigures;
 pub use keyspace::{KeyspaceCounts, KeyspaceFigures};
 pub use node::{NodeFigures, PeerFigures, ReplicaFigures, StorageFigures, ZoneFigures};
 use operations::Operations;
@@ -48,6 +50,7 @@ pub struct Metrics {
     fenced: Mutex<BTreeMap<String, u64>>,
     stuck_operations: AtomicUsize,
     disks: Mutex<DiskFigures>,
+    history: Mutex<HistoryFigures>,
 }
 
 /// The space on the disks of a node's folders. *Room* is what may be written before a disk is nearly full.
@@ -125,12 +128,21 @@ impl Metrics {
         *self.disks.lock()
     }
 
+    pub(crate) fn set_history(&self, history: HistoryFigures) {
+        *self.history.lock() = history;
+    }
+
+    pub(crate) fn history(&self) -> HistoryFigures {
+        self.history.lock().clone()
+    }
+
     /// All metrics of a node in this state, including those in the process's default registry.
     pub fn text(&self, node: &NodeFigures) -> String {
         let mut page = Page::default();
         self.operations.write(&mut page);
         self.write_control(&mut page);
         self.write_disk(&mut page);
+        self.history().write(&mut page);
         node.write(&mut page);
         let mut text = page.into_text();
         append_registered(&mut text);

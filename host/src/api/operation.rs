@@ -42,8 +42,10 @@ pub(super) async fn carry_out_with(
     audit::describe(&request.to_string());
     let began = Instant::now();
     let begun = admin.operations.begin(request.clone(), known_by(request_id), options);
-    let Some(id) = begun.await? else { return Ok(OperationFront::fulfilled(&request)) };
-    ended(admin, id, options.within.saturating_sub(began.elapsed())).await
+    let Some((id, marked)) = begun.await? else { return Ok(OperationFront::fulfilled(&request)) };
+    let mut operation = ended(admin, id, options.within.saturating_sub(began.elapsed())).await?;
+    operation.marked_unix_ms = marked;
+    Ok(operation)
 }
 
 /// Registers a node that is to join. This is one step, so there is nothing to wait for.

@@ -345,11 +345,21 @@ impl Class {
             ("raftkv.v1.Admin", "CreateShard" | "RestoreShard" | "RestoreRows") => {
                 traced.in_keyspace().audited(Audit::Change)
             }
+            // These name a keyspace that may be deleted, so the service checks the role.
+            ("raftkv.v1.History", "List") => {
+                Class { need: Need::User, ..traced }.audited(Audit::Read)
+            }
+            ("raftkv.v1.History", "Mark" | "Open" | "DownloadModule") => {
+                Class { need: Need::User, ..traced }.audited(Audit::Change)
+            }
+            ("raftkv.v1.History", "Reach") => traced.role(Role::Monitor).audited(Audit::Read),
             ("raftkv.v1.Users", "WhoAmI") => Class { need: Need::User, ..self },
             ("raftkv.v1.Users", "List") => traced.audited(Audit::Read),
             ("raftkv.v1.Users", "Confirm") => traced.role(Role::Monitor).audited(Audit::Read),
             ("raftkv.v1.Users", "Export") => traced.role(Role::Backup).audited(Audit::Change),
-            ("raftkv.v1.Admin" | "raftkv.v1.Users", _) => traced.audited(Audit::Change),
+            ("raftkv.v1.Admin" | "raftkv.v1.Users" | "raftkv.v1.History", _) => {
+                traced.audited(Audit::Change)
+            }
             ("raftkv.v1.Raft", _) => open(Kind::Node),
             ("grpc.health.v1.Health", "Check") => open(Kind::HealthCheck),
             ("grpc.health.v1.Health", "Watch") => open(Kind::HealthWatch),

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use raft_kv_etcd::EtcdFront;
 use raft_kv_peer::supervisor::supervise;
 use raft_kv_service::{
-    AdminFront, Admission, Control, Couriers, Differences, Health, HeldRuns, KvFront, LevelKeeper,
-    LiveFront, LocalNode, MergeEnder, MetaWatch, Moments, NodeAgent, ObjectFront, PluginKeeper,
-    Reconciler, RequestRouter, Routing, TableKeeper, TenantLimits, Transactions, UserFeed,
-    WaitFront, WakeScheduler, WatchFront, ZoneKeeper,
+    AdminFront, Admission, Control, Couriers, Differences, Health, HeldRuns, HistoryFront, KvFront,
+    LevelKeeper, LiveFront, LocalNode, MergeEnder, MetaWatch, Moments, NodeAgent, ObjectFront,
+    PluginKeeper, Reconciler, RequestRouter, Routing, TableKeeper, TenantLimits, Transactions,
+    UserFeed, WaitFront, WakeScheduler, WatchFront, ZoneKeeper,
 };
 use raft_kv_topology::meta::MetaState;
 use tokio::task::JoinSet;
@@ -108,6 +108,8 @@ pub(super) fn start_following(node: &LocalNode, parts: &Parts) -> JoinSet<()> {
     tasks.keep("messages", &parts.router.couriers, Couriers::keep_carrying);
     tasks.keep("runs", &agent.held_runs, HeldRuns::keep_held_runs);
     tasks.keep("transactions", &parts.router.transactions, Transactions::keep_recovering);
+    tasks.keep("marks", &parts.admin.history, HistoryFront::keep_marking);
+    tasks.keep("purges", &parts.admin.history, HistoryFront::follow_purges);
     let Resources { cores, memory_bytes } = Resources::detect();
     tasks.keep("history", &agent.history, move |it| it.keep_history(cores, memory_bytes));
     tasks.set

@@ -1,9 +1,10 @@
 //! Monitors the disks of the node's folders. Writes are rejected when a disk is nearly full,
 //! because a full disk would stop the node. A database that takes no more writes also stops it.
 //!
-//! Any folder may be a symlink or mount point, so each is checked separately.
+//! Any folder may be a symlink or mount point, so each is checked separately. The bytes of history count as free.
 
 mod collect;
+pub(super) mod history;
 mod reclaim;
 mod replay;
 
@@ -15,15 +16,15 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use raft_kv_common::beat::next_beat;
+use raft_kv_common::{beat::next_beat, files::HISTORY_FOLDER};
 use raft_kv_engine::Machine;
 use raft_kv_peer::supervisor::supervise;
 use raft_kv_service::metrics::{DiskFigures, Metrics};
-use raft_kv_storage::{SnapshotFolders, Storage, StorageOptions};
+use raft_kv_storage::{SnapshotFolders, Storage, StorageOptions, remove_history};
 use raft_lite::MultiRaft;
 use tokio::task::{JoinSet, spawn_blocking};
 
-use super::NodeError;
+use super::{NodeError, identity::DataFolder};
 
 const STATE: &str = "state";
 const LOG: &str = "raft";
@@ -150,8 +151,23 @@ impl Disks {
         [self.data_dir.clone(), state, log, snapshots, plugins]
     }
 
-    /// Checks that there is enough free space to start. A disk that cannot be measured passes.
-    pub(super) fn check_start(&self) -> Result<(), NodeError> {
+    /// Checks that there is enough free space to start. History goes if it is in the way.
+    pub(super) fn check_start(&self, node_id: &str) -> Result<(), NodeError> {
+        let state = self.data_dir.join(STATE);
+        let is_cramped = Space::of(&state).is_ok_and(|space| space.free < LEAST_BYTES);
+        // The folder's lock shows that no node is using it.
+        if is_cramped
+            && state.join(HISTORY_FOLDER).exists()
+            && let Ok(_lock) = DataFolder::open(&self.data_dir, node_id)
+            && let Err(error) = remove_history(&state)
+        {
+            tracing::warn!("cannot remove history to make room: {error}");
+        }
+        self.check_room()
+    }
+
+    /// A disk that cannot be measured passes.
+    fn check_room(&self) -> Result<(), NodeError> {
         for folder in self.folders() {
             if let Some(Space { free, .. }) = Space::to_come(&folder)
                 && free < LEAST_BYTES
@@ -163,8 +179,9 @@ impl Disks {
     }
 
     /// Opens the folder of snapshots, which leave the reserves free.
-    pub(super) fn open_snapshots(&self) -> io::Result<SnapshotFolders> {
+    pub(super) fn open_snapshots(&self, storage: &Storage) -> io::Result<SnapshotFolders> {
         let folders = SnapshotFolders::open(self.data_dir.join(SNAPSHOTS))?;
+        let folders = folders.counting_free(Arc::clone(storage.history().spare()));
         let own = self.look(self.data_dir.join(SNAPSHOTS))?;
         let state = self.look(self.data_dir.join(STATE))?;
         Ok(folders.leaving_free(own.reserve).for_database(state.folder, state.reserve))
@@ -246,8 +263,13 @@ impl Guard {
 
     /// The figures now. Logs a change of whether a disk is nearly full.
     fn figures(&self) -> io::Result<DiskFigures> {
-        let Watched { disks, metrics, .. } = &self.watched;
-        let [data, state, log, snapshots, plugins] = disks.folders().map(|path| disks.look(path));
+        let Watched { disks, metrics, storage, .. } = &self.watched;
+        let with_history = |look: Look| {
+            let spare = storage.history().spare().on_disk_of(&look.folder);
+            Look { free: look.free.saturating_add(spare), ..look }
+        };
+        let [data, state, log, snapshots, plugins] =
+            disks.folders().map(|path| disks.look(path).map(with_history));
         let state = Look { pending: self.watched.pending_bytes(), ..state? };
         let snapshots = snapshots?;
         let looks = [&state, &data?, &log?, &snapshots, &plugins?];

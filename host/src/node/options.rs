@@ -1,11 +1,17 @@
 //! The settings that a node starts with.
 
-use std::{path::PathBuf, time::SystemTime};
+use std::{
+    path::PathBuf,
+    time::{Duration, SystemTime},
+};
 
 use raft_kv_service::TenantLimits;
 use raft_kv_topology::check_zone;
 
-use super::{ENDPOINTS_FILE, EndpointsFile, NodeConfig, NodeError, WEB_FILE, checks, has_users};
+use super::{
+    DEFAULT_HISTORY_TIME, ENDPOINTS_FILE, EndpointsFile, NodeConfig, NodeError, WEB_FILE, checks,
+    has_users,
+};
 
 /// The settings of [`Node::start_with`](super::Node::start_with). Make them from a [`NodeConfig`],
 /// and then set the fields that you need.
@@ -24,6 +30,8 @@ pub struct NodeOptions {
     pub endpoints_file: Option<PathBuf>,
     /// Memory for the instances of workflow runs between their turns.
     pub workflow_cache_bytes: usize,
+    /// For how long history is kept: at least a minute, or zero to keep none.
+    pub history_time: Duration,
     /// The caps on the plugin limits that the admins of keyspaces set. They require
     /// users.
     pub tenant_limits: TenantLimits,
@@ -42,6 +50,7 @@ impl From<NodeConfig> for NodeOptions {
             bootstrap_until: None,
             endpoints_file: None,
             workflow_cache_bytes,
+            history_time: DEFAULT_HISTORY_TIME,
             tenant_limits: TenantLimits::default(),
         }
     }
@@ -69,6 +78,10 @@ impl NodeOptions {
     pub(super) fn check(&self) -> Result<(), NodeError> {
         self.zone.as_deref().map(check_zone).transpose().map_err(NodeError::Config)?;
         checks::check(&self.config)?;
+        if !self.history_time.is_zero() && self.history_time < Duration::from_secs(60) {
+            let message = "storage.history-time has to be at least 1m, or 0 to keep no history";
+            return Err(NodeError::Config(message.to_owned()));
+        }
         if self.tenant_limits != TenantLimits::default() && !has_users(&self.config) {
             return Err(NodeError::Config(
                 "[tenant-limits] requires a file of users (--auth-file): without one, every caller \

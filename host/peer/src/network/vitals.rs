@@ -78,6 +78,15 @@ pub struct Vitals {
     /// The nodes whose connections from this one stall at least now and then.
     #[prost(string, repeated, tag = "18")]
     pub lossy_links: Vec<String>,
+    /// The time of its oldest point of history; 0 if it has none.
+    #[prost(uint64, tag = "30")]
+    pub history_from_ms: u64,
+    /// Why it has kept no history for a while, although it should.
+    #[prost(string, tag = "31")]
+    pub history_failure: String,
+    /// Names the keyspace whose changes it has failed to mark for the longest time, and the cause.
+    #[prost(string, tag = "32")]
+    pub mark_failure: String,
 }
 
 /// The latest vitals of one node.

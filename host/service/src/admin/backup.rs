@@ -347,7 +347,7 @@ async fn off_thread<T: Send + 'static>(
 
 fn position_of(rows: &ShardRows, keyspace: Keyspace) -> Result<v1::ShardPosition, QueryError> {
     let (shard, state) = (rows.shard(), rows.state());
-    let manifest = &rows.module().ok_or(QueryError::NoShard(shard.group))?.info().manifest;
+    let label = rows.plugin_label().ok_or(QueryError::NoShard(shard.group))?;
     let range =
         |range: &SlotRange| message!(v1::SlotRange { start: range.start.0, end: range.end.0 });
     let (restoring, is_sealed) = match shard.phase {
@@ -363,8 +363,8 @@ fn position_of(rows: &ShardRows, keyspace: Keyspace) -> Result<v1::ShardPosition
         index_base: shard.index_base,
         time_unix_ms: state.time_ms,
         plugin: Some(message!(v1::PluginInfo {
-            name: manifest.name.clone(),
-            version: manifest.version.clone(),
+            name: label.name,
+            version: label.version,
             sha256: ModuleHash(shard.plugin).to_string(),
         })),
         fuel: shard.allowance.fuel,

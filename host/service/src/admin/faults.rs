@@ -22,7 +22,8 @@ const MAX_NAMED: usize = 3;
 #[non_exhaustive]
 pub struct Fault {
     /// `unreachable`, `relayed`, `unsteady`, `cut_off`, `lagging`, `hung_disk`, `slow_disk`, `full_disk`,
-    /// `failing_endpoint`, `wrong_clock`, `differs`, `refused_file`, `stale_access` or `overloaded`.
+    /// `failing_endpoint`, `wrong_clock`, `differs`, `refused_file`, `stale_access`, `overloaded`, `no_history`
+    /// or `unmarked`.
     pub kind: &'static str,
     /// The node that has it, or that others cannot reach.
     pub node_id: String,
@@ -133,6 +134,14 @@ fn of_node(node: &str, vitals: &Vitals) -> Vec<Fault> {
     if vitals.is_overloaded {
         let advice = "It refuses calls that would wait too long. Lower the load, or add nodes.";
         add("overloaded", "is overloaded", advice);
+    }
+    if !vitals.history_failure.is_empty() && !vitals.is_full {
+        let advice = "Only the other replicas' history can undo a mistake. Check its disk.";
+        add("no_history", &format!("keeps no history: {}", vitals.history_failure), advice);
+    }
+    if !vitals.mark_failure.is_empty() {
+        let advice = "No restore can go back to those times. Mend the cause, or take backups.";
+        add("unmarked", &format!("has kept no moment of {}", vitals.mark_failure), advice);
     }
     faults
 }

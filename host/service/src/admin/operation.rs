@@ -12,7 +12,7 @@ use raft_kv_topology::meta::{
 };
 
 use super::{
-    KeyspaceFront, OperationView, Placement, ShardFront, SwitchFront, SwitchOptions,
+    HistoryFront, KeyspaceFront, OperationView, Placement, ShardFront, SwitchFront, SwitchOptions,
     keyspace::check_name,
 };
 use crate::{ServiceError, caller, meta_client::AdminCall, part::part};
@@ -24,6 +24,14 @@ pub(super) use view::{WITHHELD, done_at_once, may_read, operation_view, with_use
 /// Time allowed for a node to learn of an operation started on another node.
 const KNOWN_WITHIN: Duration = Duration::from_secs(2);
 
+/// The answer in the receipt of a request that begins an operation. The operation's report may follow it, so its
+/// tag is none of a report's.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+struct Marked {
+    #[prost(uint64, optional, tag = "100")]
+    unix_ms: Option<u64>,
+}
+
 part! {
     /// Handles operators' requests about operations and the balancer.
     pub struct OperationFront {
@@ -32,13 +40,15 @@ part! {
             placement: Arc<Placement>,
             keyspaces: Arc<KeyspaceFront>,
             shards: Arc<ShardFront>,
-            switches: Arc<SwitchFront>;
+            switches: Arc<SwitchFront>,
+            history: Arc<HistoryFront>;
     }
 }
 
 impl OperationFront {
     /// Starts an operation and returns its id, or none if the request is fulfilled already. A retry with the
-    /// same non-zero `request_id` returns the same id.
+    /// same non-zero `request_id` returns the same id. With the id comes the time of the moment that history has
+    /// kept just before, if the operation needs one.
     ///
     /// # Errors
     /// If a named object does not exist, or a precondition fails. Nothing has changed then.
@@ -47,8 +57,9 @@ impl OperationFront {
         request: Request,
         request_id: u64,
         options: SwitchOptions,
-    ) -> Result<Option<OperationId>, ServiceError> {
+    ) -> Result<Option<(OperationId, Option<u64>)>, ServiceError> {
         let call = self.call_to_begin(&request, options);
+        let new = (!self.has_begun(request_id)).then(|| request.clone());
         let checked = match &request {
             // This command changes nothing, and leaves a receipt for retries.
             Request::Create(create)
@@ -58,7 +69,12 @@ impl OperationFront {
             }
             _ => self.check_begin(&call, request, request_id, options).await,
         };
-        Ok(Some(call.apply(checked).await?).filter(|id| id.0 != 0))
+        let unix_ms = match new.filter(|_| checked.is_ok()) {
+            Some(request) => self.history.mark_before(&request).await,
+            None => None,
+        };
+        let (id, marked) = call.commit(checked.map(|change| (change, Marked { unix_ms }))).await?;
+        Ok((id.0 != 0).then_some((id, marked.unix_ms)))
     }
 
     fn call_to_begin(&self, request: &Request, options: SwitchOptions) -> AdminCall<'_> {

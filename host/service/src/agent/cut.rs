@@ -1,5 +1,7 @@
 //! This node's steps of a consistent cut. `admin/backup/cut.rs` orders them, and says why they suffice.
 
+mod marks;
+mod past;
 mod pauses;
 mod pins;
 
@@ -13,12 +15,16 @@ use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
 use raft_kv_common::failpoint;
 use raft_kv_engine::ShardReader;
-use raft_kv_proto::v1::{CutOrder, CutReport, CutShard, cut_order::Step};
+use raft_kv_proto::v1::{
+    CutOrder, CutReport, CutShard,
+    cut_order::{Purpose, Step},
+};
 use raft_lite::GroupId;
 use tokio::task;
 
 use crate::{CallOptions, Consistency, KeyspaceId, ShardRoute, part::part};
 
+pub(crate) use marks::ranges_in;
 pub(crate) use pauses::LONGEST_PAUSE;
 
 /// A shard that takes longer is left out of a report.
@@ -31,13 +37,15 @@ struct Claim {
     cut: u64,
     keyspaces: BTreeSet<u64>,
     is_tenant: bool,
+    /// Its pause has no part in the budget, so it neither delays a backup nor is delayed by one.
+    is_routine: bool,
 }
 
 part! {
     /// The cuts that this node takes part in. They are kept in memory only.
     pub(crate) struct Cuts {
         uses raft, machine, metrics, routing, gate, reads;
-        owns pauses: Arc<pauses::Pauses>, pins: Arc<pins::Pins>;
+        owns pauses: Arc<pauses::Pauses>, pins: Arc<pins::Pins>, notes: marks::Notes;
     }
 }
 
@@ -62,19 +70,26 @@ impl Cuts {
     pub(crate) async fn cut_here(&self, order: CutOrder) -> CutReport {
         let (Cuts { pauses, pins, .. }, cut) = (self, order.cut);
         let keyspaces = order.keyspaces.iter().copied().collect();
-        let claim = Claim { cut, keyspaces, is_tenant: order.is_tenant };
+        let is_routine = order.purpose() == Purpose::RoutineMark;
+        let claim = Claim { cut, keyspaces, is_tenant: order.is_tenant, is_routine };
         let max_pause = max_pause_of(&order);
         let routes = self.routes_of(&order);
         let mut report = CutReport::default();
         match order.step() {
             Step::Prepare => {
                 report.pin_refusal = pins.check(&claim, &self.metrics).err().unwrap_or_default();
+                self.place_for(&mut report);
                 report.shards = self.led_shards(&routes, Step::Prepare).await;
             }
             Step::Drain if !pauses.has_budget(&claim) => {}
             Step::Drain => {
                 let groups = routes.iter().map(|route| route.group).collect();
-                let drained = self.gate.drain_locks(cut, groups, max_pause).await;
+                let drained = match order.purpose() {
+                    Purpose::Backup => self.gate.drain_locks(cut, groups, max_pause).await,
+                    Purpose::Mark | Purpose::RoutineMark => {
+                        self.gate.drain_locks_within(cut, groups, (max_pause, max_pause)).await
+                    }
+                };
                 report.locked_group = drained.err().map(|group| group.0);
             }
             Step::Pause => {
@@ -87,12 +102,18 @@ impl Cuts {
             Step::Pin => {
                 failpoint::hit("cut-pin").await;
                 let readers = self.read_at(&routes, &order.shards, max_pause / 4).await;
+                self.note(&order, &readers, &mut report);
                 let shards = readers.iter().map(position_of).collect();
                 match pins.add(claim, readers, &self.metrics) {
                     Ok(()) => report.shards = shards,
                     Err(refusal) => report.pin_refusal = refusal,
                 }
             }
+            Step::Note => {
+                let readers = self.read_at(&routes, &order.shards, max_pause / 4).await;
+                self.note(&order, &readers, &mut report);
+            }
+            Step::Keep => self.keep(&order, &mut report).await,
             Step::Confirm => {
                 report.shards = self.led_shards(&routes, Step::Confirm).await;
                 self.gate.end_drain(cut);
@@ -103,6 +124,7 @@ impl Cuts {
                 self.gate.end_drain(cut);
                 report.paused_micros = pauses.end(cut).as_micros() as u64;
                 pins.release(cut);
+                self.notes.forget(cut);
             }
             Step::Find => {
                 let found = claim

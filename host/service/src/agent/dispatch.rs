@@ -7,8 +7,9 @@ use raft_kv_peer::{Call, outcome_to_wire};
 use raft_kv_proto::v1::{
     ActivityOrder, BacklogOrder, CatchUpOrder, ChangeOrder, CutOrder, FenceOrder, FlushOrder,
     FoundOrder, HistoryOrder, LevelOrder, ListOrder, LocksOrder, LookOrder, MetaVersionOrder,
-    MoveAnswer, MoveOrder, Order, OrderResponse, OutboxOrder, PluginLogOrder, QueryOrder,
-    RecallOrder, ReportOrder, RoomOrder, TransferOrder, WaitOrder, ZoneTable, order::Kind,
+    MoveAnswer, MoveOrder, Order, OrderResponse, OutboxOrder, PastOrder, PluginLogOrder,
+    QueryOrder, RecallOrder, ReportOrder, RoomOrder, TransferOrder, WaitOrder, ZoneTable,
+    order::Kind,
 };
 use raft_lite::{GroupId, RequestError};
 use tokio::task;
@@ -68,6 +69,9 @@ impl Dispatcher {
             Kind::Recall(order) => self.reads.answer_recall(order).await.map(RecallOrder::respond),
             Kind::Room(order) => self.writes.answer_room(order).await.map(RoomOrder::respond),
             Kind::Cut(order) => Ok(CutOrder::respond(self.cuts.cut_here(order).await)),
+            Kind::Past(order) => {
+                Arc::clone(&self.cuts).past_here(order).await.map(PastOrder::respond)
+            }
             Kind::Wait(order) => self.reads.wait_here(order).await.map(WaitOrder::respond),
             Kind::Flush(_) => self.replicas.flush_here().await.map(FlushOrder::respond),
             Kind::Transfer(TransferOrder { group, to }) => {

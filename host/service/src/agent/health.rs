@@ -93,7 +93,11 @@ impl Health {
     fn examine(&self, records: &mut Records, before: &Vitals) -> Vitals {
         let (disks, now) = (self.metrics.disks(), Instant::now());
         let refusals = std::mem::replace(&mut records.refusals, OVERLOAD_REFUSALS.get());
+        let history = self.metrics.history();
         let vitals = Vitals {
+            history_from_ms: history.from_unix_ms,
+            history_failure: history.failure,
+            mark_failure: history.mark_failure,
             is_overloaded: records.load.note(refusals != records.refusals, now),
             confirmed_version: self.meta.enforcement.confirmed(),
             is_full: disks.is_nearly_full,

@@ -48,6 +48,16 @@ impl Gate {
         groups: BTreeSet<GroupId>,
         time: Duration,
     ) -> Result<(), GroupId> {
+        self.drain_locks_within(id, groups, (LONGEST_DRAIN, time)).await
+    }
+
+    /// The same with another limit on the wait.
+    pub(crate) async fn drain_locks_within(
+        &self,
+        id: u64,
+        groups: BTreeSet<GroupId>,
+        (wait, time): (Duration, Duration),
+    ) -> Result<(), GroupId> {
         let (began, mut pauses) = (Instant::now(), backoff());
         // Repeated drains for a lock that stays would stop the transactions of all other slots.
         for &group in groups.iter().filter(|group| self.is_busy(**group)) {
@@ -56,10 +66,10 @@ impl Gate {
                 return Err(group);
             }
         }
-        self.ban(groups.clone(), id, LONGEST_DRAIN + time);
+        self.ban(groups.clone(), id, wait + time);
         for group in groups {
             while self.is_busy(group) {
-                if began.elapsed() > LONGEST_DRAIN {
+                if began.elapsed() > wait {
                     self.end_drain(id);
                     return Err(group);
                 }

@@ -2,6 +2,7 @@
 
 pub(super) mod backup;
 mod cuts;
+mod history;
 mod switch;
 mod users;
 mod wire;
@@ -16,6 +17,7 @@ use raft_kv_proto::{
         self,
         admin_server::{Admin, AdminServer},
         cuts_server::CutsServer,
+        history_server::HistoryServer,
         users_server::UsersServer,
     },
 };
@@ -49,7 +51,10 @@ pub(super) fn routes(parts: &Parts) -> Routes {
         .max_decoding_message_size(MESSAGE_BYTES);
     let users = UsersServer::new(users::UsersApi(Arc::clone(&parts.admin)))
         .max_decoding_message_size(MESSAGE_BYTES);
-    let router = Routes::new(server).add_service(cuts).add_service(users).into_axum_router();
+    let history = HistoryServer::new(history::HistoryApi(Arc::clone(&parts.admin.history)))
+        .max_decoding_message_size(MESSAGE_BYTES);
+    let router = Routes::new(server).add_service(cuts).add_service(users).add_service(history);
+    let router = router.into_axum_router();
     let router = router.route_layer(middleware::from_fn(name_limit));
     let router = router.route_layer(middleware::from_fn(keep_request_id));
     let router = router.route_layer(middleware::from_fn(keep_caller));

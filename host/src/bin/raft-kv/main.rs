@@ -184,6 +184,7 @@ async fn serve(settings: Settings, stop: Stop) -> Result<(), NodeError> {
     options.bootstrap_until = settings.bootstrap_until;
     options.endpoints_file = settings.endpoints_file;
     options.tenant_limits = settings.tenant_limits;
+    options.history_time = settings.history_time;
     options.workflow_cache_bytes = settings.workflow_cache_bytes;
     let node = tokio::select! {
         node = Node::start_with(options) => node?,

@@ -27,9 +27,9 @@ use clap::Parser;
 use raft_kv::{
     logging::{LogFilter, LogFormat},
     node::{
-        DEFAULT_SHARDS, DEFAULT_SLOTS, DEFAULT_SNAPSHOT_RATE, InitialShards, NodeConfig,
-        NodeLimits, PeerSettings, Resources, ServerLimits, TenantLimits, usual_log_bytes,
-        usual_storage,
+        DEFAULT_HISTORY_TIME, DEFAULT_SHARDS, DEFAULT_SLOTS, DEFAULT_SNAPSHOT_RATE, InitialShards,
+        NodeConfig, NodeLimits, PeerSettings, Resources, ServerLimits, TenantLimits,
+        usual_log_bytes, usual_storage,
     },
 };
 use raft_kv_engine::{CompileLimits, Compiler};
@@ -189,6 +189,7 @@ pub struct Settings {
     pub bootstrap_until: Option<SystemTime>,
     pub endpoints_file: Option<PathBuf>,
     pub workflow_cache_bytes: usize,
+    pub history_time: Duration,
     pub tenant_limits: TenantLimits,
     pub log: LogFilter,
     pub log_format: LogFormat,
@@ -281,6 +282,8 @@ impl Settings {
         let zone = zone(&mut sources, arguments.zone)?;
         let workflow_cache_bytes =
             sources.get("plugins.workflow-cache-bytes", resources.workflow_cache_bytes())?;
+        let OrSeconds(history_time) =
+            sources.get("storage.history-time", OrSeconds(DEFAULT_HISTORY_TIME))?;
         let await_restore = sources.option("await-restore", arguments.await_restore, false)?;
         let bootstrap_until =
             sources.optional("bootstrap-until", arguments.bootstrap_until, "no limit")?;
@@ -306,6 +309,7 @@ impl Settings {
             bootstrap_until,
             endpoints_file,
             workflow_cache_bytes,
+            history_time,
             tenant_limits,
             log,
             log_format,

@@ -8,7 +8,7 @@
 use std::time::{Duration, Instant};
 
 use raft_kv_common::beat::next_beat;
-use raft_kv_storage::{Garbage, folder_bytes};
+use raft_kv_storage::{Garbage, Scrub, folder_bytes};
 use tokio::task::spawn_blocking;
 
 use super::{LOG, STATE, Space, Watched, collect::Collector};
@@ -54,6 +54,7 @@ pub(super) async fn run(watched: Watched) {
 struct Reclaimer {
     watched: Watched,
     collector: Collector,
+    scrub: Scrub,
     /// When the present garbage was first seen.
     garbage_since: Option<Instant>,
     /// Its size at the last step.
@@ -73,6 +74,7 @@ impl Reclaimer {
         Reclaimer {
             watched,
             collector: Collector::default(),
+            scrub: Scrub::default(),
             garbage_since: None,
             garbage_bytes: 0,
             paused_until,
@@ -89,6 +91,7 @@ impl Reclaimer {
         storage.deleted_bytes() >= LEAST_GARBAGE_BYTES
             || storage.has_replaced_files()
             || storage.has_costly_runs()
+            || storage.history().scrub_due().is_some()
             || self.is_trim_due
             || self.is_purge_due()
             || self.needs_collector()
@@ -105,7 +108,10 @@ impl Reclaimer {
         {
             tracing::warn!("cannot delete the files that compactions have replaced: {error}");
         }
-        if self.needs_collector() {
+        if self.watched.storage.history().scrub_due().is_some() && !is_full {
+            let watched = &self.watched;
+            watched.storage.scrub(&mut self.scrub, &|bytes| room_beyond(watched, bytes));
+        } else if self.needs_collector() {
             self.collector.step(&self.watched, is_full);
         }
         if let Err(error) = self.watched.storage.merge_runs(!is_full) {

@@ -56,6 +56,20 @@ impl BackupFront {
         self.forward(node_number(node), cut, request).await?.ok_or(refusal)
     }
 
+    /// Reads a shard of a deleted keyspace at a moment of history. No node has a replica, so none forwards.
+    ///
+    /// # Errors
+    /// Those of [`Self::read_cut`].
+    pub async fn read_deleted(
+        &self,
+        cut: u64,
+        keyspace: KeyspaceId,
+        request: v1::ReadShardRequest,
+    ) -> Result<BackupStream, ServiceError> {
+        let stream = self.read_cut(cut, keyspace, request).await?;
+        Ok(BackupStream(Source::Here(Box::new(stream))))
+    }
+
     /// Serves another node's [`Self::read`].
     ///
     /// # Errors
@@ -77,7 +91,7 @@ impl BackupFront {
         request: v1::ReadShardRequest,
     ) -> Result<BackupStream, ServiceError> {
         let stream = match cut {
-            Some(cut) => self.read_cut(cut, request).await?,
+            Some(cut) => self.read_cut(cut, current_keyspace(), request).await?,
             None => self.read_shard(request).await?,
         };
         Ok(BackupStream(Source::Here(Box::new(stream))))
@@ -90,7 +104,10 @@ impl BackupFront {
         cut: Option<u64>,
         request: v1::ReadShardRequest,
     ) -> Result<Option<BackupStream>, ServiceError> {
-        let (keyspace, _, route) = self.locate(split_mail_mark(request.slot).0)?;
+        // A moment of history may have a slot that no shard owns any more.
+        let Ok((keyspace, _, route)) = self.locate(split_mail_mark(request.slot).0) else {
+            return Ok(None);
+        };
         if !self.routing.has_working_replica(route.group) {
             return Ok(None);
         }

@@ -110,6 +110,7 @@ fn summary_view(id: OperationId, summary: OperationSummary) -> OperationView {
         breaks: Vec::new(),
         partly_undone: Vec::new(),
         user: None,
+        marked_unix_ms: None,
     }
 }
 
@@ -128,5 +129,6 @@ pub(crate) fn done_at_once(kind: &str, description: String) -> OperationView {
         breaks: Vec::new(),
         partly_undone: Vec::new(),
         user: None,
+        marked_unix_ms: None,
     }
 }

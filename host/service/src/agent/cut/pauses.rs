@@ -82,8 +82,11 @@ impl Pauses {
 
 /// A tenant leaves half of the budget, so that it cannot prevent a cut of the whole cluster.
 fn budget_left(recent: &[Pause], claim: &Claim) -> Duration {
+    if claim.is_routine {
+        return LONGEST_PAUSE;
+    }
     let mut used = BTreeMap::<u64, Duration>::new();
-    for pause in recent {
+    for pause in recent.iter().filter(|pause| !pause.claim.is_routine) {
         for keyspace in pause.claim.keyspaces.intersection(&claim.keyspaces) {
             *used.entry(*keyspace).or_default() += (pause.end - pause.begun).max(LEAST_CHARGE);
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raft_kv_proto::v1::{self, cuts_server::Cuts};
-use raft_kv_service::BackupFront;
+use raft_kv_service::{BackupFront, KeyspaceId};
 use tonic::{Request, Response};
 
 use super::{Answer, audit, backup, status_of};
@@ -21,12 +21,17 @@ impl Cuts for CutsApi {
     type ReadShardStream = backup::Responses;
 
     async fn read_shard(&self, request: Request<v1::ReadCutRequest>) -> Answer<backup::Responses> {
-        let v1::ReadCutRequest { cut, shard, .. } = backup::in_named_keyspace(request)?;
+        let v1::ReadCutRequest { cut, shard, keyspace_id, .. } =
+            backup::in_named_keyspace(request)?;
         let request = shard.unwrap_or_default();
         let (slot, _) = raft_kv_proto::rows::split_mail_mark(request.slot);
-        audit::describe(&format!("slot {slot}, {}", request.content().as_str_name()));
-        let shard = self.0.read(Some(cut), request).await.map_err(status_of)?;
-        Ok(Response::new(backup::responses(shard)))
+        let other = keyspace_id.map(|id| format!(" of keyspace #{id}")).unwrap_or_default();
+        audit::describe(&format!("slot {slot}{other}, {}", request.content().as_str_name()));
+        let shard = match keyspace_id {
+            Some(id) => self.0.read_deleted(cut, KeyspaceId(id), request).await,
+            None => self.0.read(Some(cut), request).await,
+        };
+        Ok(Response::new(backup::responses(shard.map_err(status_of)?)))
     }
 
     async fn renew(&self, request: Request<v1::CutLeaseRequest>) -> Answer<v1::CutLeaseResponse> {
