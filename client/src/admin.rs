@@ -6,6 +6,7 @@
 mod backup;
 mod change;
 mod grants;
+mod history;
 mod join_token;
 mod keyspace;
 mod level;
@@ -44,6 +45,7 @@ use crate::{
 pub use backup::ShardStream;
 pub use change::Change;
 pub use grants::{Grantee, Grants};
+pub use history::Before;
 pub use join_token::JoinToken;
 pub use keyspace::{CreatedKeyspace, NewKeyspace, Quota};
 pub use plugin::{Activation, PluginDetails, Upload};
@@ -302,7 +304,11 @@ impl Admin {
             let request =
                 message!(v1::OperationRequest { id: operation.id, timeout_ms: poll_ms(time) });
             match self.ask(time, request, get).await {
-                Ok(known) => operation = known,
+                Ok(known) => {
+                    // Only the answer to the first request has it.
+                    operation =
+                        ClusterOperation { marked_unix_ms: operation.marked_unix_ms, ..known };
+                }
                 // A transient error does not affect the operation: keep polling.
                 Err(error) if error.is_passing() => {}
                 // The operation exists, but this node has not learned of it yet.

@@ -115,9 +115,9 @@ mod wait;
 mod watch;
 
 pub use admin::{
-    Activation, ActivationPreview, Admin, Change, ClusterState, CreatedKeyspace, Grantee, Grants,
-    JoinToken, NewKeyspace, NewToken, OldTokens, PluginDetails, Quota, RebuildPreview, Removal,
-    Rollback, ShardCheck, ShardStream, TimeChange, Upload, UserRights, Users,
+    Activation, ActivationPreview, Admin, Before, Change, ClusterState, CreatedKeyspace, Grantee,
+    Grants, JoinToken, NewKeyspace, NewToken, OldTokens, PluginDetails, Quota, RebuildPreview,
+    Removal, Rollback, ShardCheck, ShardStream, TimeChange, Upload, UserRights, Users,
 };
 pub use atomic::{Atomic, AtomicOutcome};
 pub use client::{ClientBuilder, RaftKVClient};
@@ -148,6 +148,9 @@ pub use raft_kv_proto::v1::{
     KeyspaceBacklog, ListObjectsResponse, ListRunsRequest, ListRunsResponse, OutboxMessage,
     OutboxRequest, OutboxResponse, PluginLogLine, ShowObjectRequest, SlotLock, SlotLocksResponse,
     WorkflowRun,
+};
+pub use raft_kv_proto::v1::{
+    HistorySpan, ListHistoryResponse, OpenMomentResponse, PurgeHistoryResponse, PurgingNode,
 };
 pub use raft_kv_tls::{ClientTls, TlsError};
 pub use scan::{Scan, ScanPages, ScanStream};

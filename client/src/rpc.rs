@@ -9,10 +9,10 @@ use raft_kv_proto::{
     ClusterId, DIRECT_METADATA, Token,
     keyspace::{DEFAULT_KEYSPACE, KEYSPACE_METADATA, MAKES_ROOM_METADATA},
     v1::{
-        RoutingRequest, admin_client::AdminClient, cuts_client::CutsClient, kv_client::KvClient,
-        objects_client::ObjectsClient, state_machine_client::StateMachineClient,
-        transactions_client::TransactionsClient, users_client::UsersClient,
-        workflows_client::WorkflowsClient,
+        RoutingRequest, admin_client::AdminClient, cuts_client::CutsClient,
+        history_client::HistoryClient, kv_client::KvClient, objects_client::ObjectsClient,
+        state_machine_client::StateMachineClient, transactions_client::TransactionsClient,
+        users_client::UsersClient, workflows_client::WorkflowsClient,
     },
 };
 use tonic::{
@@ -141,6 +141,11 @@ pub(crate) fn set_direct(metadata: &mut MetadataMap) {
 /// The service for consistent cuts over a connection.
 pub(crate) fn cuts(channel: Connection) -> CutsClient<Connection> {
     CutsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
+}
+
+/// The service for history over a connection.
+pub(crate) fn history(channel: Connection) -> HistoryClient<Connection> {
+    HistoryClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 /// The administrator's service over a connection.

@@ -6,10 +6,10 @@
 use std::{path::Path, time::SystemTime};
 
 use bytes::Bytes;
-use raft_kv_client::{Admin, PluginInfo, RaftKVClient};
+use raft_kv_client::{Admin, Before, PluginInfo, RaftKVClient};
 use raft_kv_proto::{
     rows::MAIL_MARK,
-    v1::{ShardContent, ShardPosition},
+    v1::{ShardContent, ShardPosition, WhoAmIResponse},
 };
 
 use crate::{
@@ -21,6 +21,7 @@ use crate::{
         Checksum, Digests, FORMAT, FileSum, KeyspaceSettings, Manifest, Module, Part, SlotSum,
         Totals,
     },
+    moment::Moment,
     options::{Options, Stage},
     patience::{Patience, persist},
     scope::{Scope, confirmed_names, level_of},
@@ -51,6 +52,25 @@ pub async fn create(
     Plan::new(client, Folder::at(folder, options)?, base, options).await?.run(client, options).await
 }
 
+/// [`create`] of an earlier state: the last [`Moment`] of history at or before a time. The manifest has its time.
+///
+/// # Errors
+/// Those of [`create`] and [`Moment::open`].
+pub async fn create_before(
+    client: &RaftKVClient,
+    folder: &Path,
+    base: Option<&Path>,
+    before: Before,
+    options: &Options,
+) -> Result<Manifest> {
+    let caller = persist(options, || client.whoami()).await?;
+    check_alone(client, &caller, "", options).await?;
+    let moment = Moment::open(client, before, options).await?;
+    let outcome = Box::pin(moment.back_up(folder, base)).await;
+    moment.close().await;
+    outcome
+}
+
 /// A keyspace, a base and a new folder that have passed the checks.
 pub(crate) struct Plan {
     scope: Scope,
@@ -69,17 +89,33 @@ impl Plan {
     ) -> Result<Self> {
         let scope = Scope::of(client, options).await?;
         let caller = persist(options, || client.whoami()).await?;
-        // A tenant can back up no more than its own keyspaces, and its home names one.
-        let has_home_only =
-            caller.roles.is_some_and(|roles| !roles.backup && !roles.home.is_empty());
-        if client.keyspace_name().is_none() && !has_home_only {
-            check_alone(&scope.keyspace.name, confirmed_names(client, options).await?)?;
-        }
+        check_alone(client, &caller, "--all-keyspaces, or ", options).await?;
         if scope.is_closed(options).await? {
             let message =
                 "a backup is being restored into the keyspace: finish or abort that restore first";
             return Err(Error::Refused(message.to_owned()));
         }
+        Self::checked(scope, &caller, folder, base).await
+    }
+
+    /// A moment is one state of one keyspace, whatever has become of that since.
+    pub(crate) async fn of_moment(
+        client: &RaftKVClient,
+        scope: Scope,
+        folder: Folder,
+        base: Option<Folder>,
+        options: &Options,
+    ) -> Result<Self> {
+        let caller = persist(options, || client.whoami()).await?;
+        Self::checked(scope, &caller, folder, base).await
+    }
+
+    async fn checked(
+        scope: Scope,
+        caller: &WhoAmIResponse,
+        folder: Folder,
+        base: Option<Folder>,
+    ) -> Result<Self> {
         let base = match base {
             Some(base) => Some(Base::read(base, &scope).await?),
             None => None,
@@ -133,9 +169,22 @@ impl Plan {
     }
 }
 
-/// Refuses to leave keyspaces out.
-fn check_alone(own: &str, mut others: Vec<String>) -> Result<()> {
-    others.retain(|name| name != own);
+/// Refuses to leave keyspaces out. `otherwise` precedes the advice to name the keyspace.
+async fn check_alone(
+    client: &RaftKVClient,
+    caller: &WhoAmIResponse,
+    otherwise: &str,
+    options: &Options,
+) -> Result<()> {
+    // A tenant can back up no more than its own keyspaces, and its home names one.
+    let has_home_only =
+        caller.roles.as_ref().is_some_and(|roles| !roles.backup && !roles.home.is_empty());
+    if client.keyspace_name().is_some() || has_home_only {
+        return Ok(());
+    }
+    let own = persist(options, || client.current_keyspace()).await?.name;
+    let mut others = confirmed_names(client, options).await?;
+    others.retain(|name| *name != own);
     let Some(first) = others.first() else { return Ok(()) };
     let more = match others.len() - 1 {
         0 => String::new(),
@@ -143,7 +192,7 @@ fn check_alone(own: &str, mut others: Vec<String>) -> Result<()> {
     };
     Err(Error::Invalid(format!(
         "this backup would hold only keyspace {own}, and leave out {first}{more}: add \
-         --all-keyspaces, or --keyspace {own} if that is intended"
+         {otherwise}--keyspace {own} if that is intended"
     )))
 }
 

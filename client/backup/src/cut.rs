@@ -1,10 +1,11 @@
-//! The state that a backup reads: a consistent cut that the nodes have pinned, or the latest if no pause is allowed.
+//! The state that a backup reads: a consistent cut that the nodes have pinned, a moment of history, or the latest
+//! if no pause is allowed.
 //!
 //! *Invariant:* a backup never mixes two sources. If one is lost, its files are discarded.
 
 use std::{
     collections::BTreeMap,
-    sync::OnceLock,
+    sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 
@@ -22,6 +23,7 @@ use crate::{
     create::now_unix_ms,
     error::{Error, Result},
     manifest::Manifest,
+    moment::Lease,
     options::Options,
     patience::{is_retryable, persist},
     scope::confirmed_names,
@@ -30,13 +32,13 @@ use crate::{
 /// The longest pause that nodes allow, and the default.
 pub const MAX_PAUSE: Duration = Duration::from_secs(1);
 const LEAST_ATTEMPTS: u32 = 3;
-const MOST_LOSSES: u32 = 3;
+pub(crate) const MOST_LOSSES: u32 = 3;
 /// A lease lasts 30 s.
 const RENEWED_EVERY: Duration = Duration::from_secs(5);
 /// Further modules are fetched when their shard is read.
 const MOST_MODULE_BYTES: usize = 128 << 20;
 
-const OUT_OF_REACH: &str = "a shard's snapshot is on a node that this client cannot reach (with --no-direct, give the endpoints of all nodes)";
+pub(crate) const OUT_OF_REACH: &str = "a shard's snapshot is on a node that this client cannot reach (with --no-direct, give the endpoints of all nodes)";
 const NOT_ONE_MOMENT: &str = "the backup is not one moment, so it may have a part of a transaction, or have a write and lack an earlier one in another shard";
 
 /// Whether a backup is one moment.
@@ -78,6 +80,8 @@ enum State {
     /// A single shard's snapshot is one moment without a pause.
     OneShard,
     Cut(Cut),
+    /// It is never lost as a whole: its lease opens it again.
+    Moment(Arc<Lease>),
     /// No pause is allowed, so each shard is read as it is at its turn.
     Latest,
 }
@@ -114,16 +118,7 @@ impl<'a> Source<'a> {
         shards: usize,
         options: &'a Options,
     ) -> Result<Self> {
-        let mut source = Source {
-            client,
-            options,
-            keyspace,
-            state: State::OneShard,
-            loss: OnceLock::new(),
-            losses: 0,
-            pause_micros: 0,
-            names: Vec::new(),
-        };
+        let mut source = Source { keyspace, ..Self::new(client, State::OneShard, options) };
         source.names = source.list().await?;
         if shards > 1 || source.names.len() > 1 {
             source.state = source.take().await?;
@@ -131,10 +126,23 @@ impl<'a> Source<'a> {
         Ok(source)
     }
 
+    pub(crate) fn of_moment(
+        client: &'a RaftKVClient,
+        lease: Arc<Lease>,
+        options: &'a Options,
+    ) -> Self {
+        Self::new(client, State::Moment(lease), options)
+    }
+
+    fn new(client: &'a RaftKVClient, state: State, options: &'a Options) -> Self {
+        let (loss, names) = (OnceLock::new(), Vec::new());
+        Source { client, options, keyspace: None, state, loss, losses: 0, pause_micros: 0, names }
+    }
+
     /// Ends the use of the state. If that was lost, it fixes a new one and returns true: start again then.
     pub(crate) async fn finish_or_replace(&mut self) -> Result<bool> {
         if let State::Cut(cut) = &self.state {
-            self.release(cut.id).await;
+            release(&self.client.admin(), cut.id).await;
         }
         let Some(loss) = self.loss.take() else { return Ok(false) };
         self.losses += 1;
@@ -151,7 +159,11 @@ impl<'a> Source<'a> {
 
     /// The time of the state.
     pub(crate) fn unix_ms(&self) -> u64 {
-        if let State::Cut(cut) = &self.state { cut.unix_ms } else { now_unix_ms() }
+        match &self.state {
+            State::Cut(cut) => cut.unix_ms,
+            State::Moment(lease) => lease.info.unix_ms,
+            State::OneShard | State::Latest => now_unix_ms(),
+        }
     }
 
     /// Whether starting again would give a cut, which unlike this state outlasts a stream.
@@ -168,7 +180,11 @@ impl<'a> Source<'a> {
         admin: &Admin,
         request: ReadShardRequest,
     ) -> Result<(ShardPosition, ShardStream)> {
-        let State::Cut(cut) = &self.state else { return Ok(admin.read_shard(request).await?) };
+        let cut = match &self.state {
+            State::Cut(cut) => cut,
+            State::Moment(lease) => return Box::pin(lease.read_shard(request)).await,
+            State::OneShard | State::Latest => return Ok(admin.read_shard(request).await?),
+        };
         admin.read_cut(cut.id, request).await.map_err(|error| match error {
             ClientError::NotLeader { .. } => self.lose(OUT_OF_REACH.to_owned()),
             ClientError::Conflict { .. } => self.lose(error.to_string()),
@@ -177,6 +193,9 @@ impl<'a> Source<'a> {
     }
 
     pub(crate) async fn module(&self, admin: &Admin, sha256: &str) -> Result<Bytes> {
+        if let State::Moment(lease) = &self.state {
+            return lease.module(sha256).await;
+        }
         if let State::Cut(cut) = &self.state
             && let Some(module) = cut.modules.get(sha256)
         {
@@ -189,7 +208,7 @@ impl<'a> Source<'a> {
     pub(crate) fn consistency(&self, parts: usize) -> Result<Consistency> {
         let (one_moment, reason) = match &self.state {
             State::OneShard if parts > 1 => return Err(self.lose("the shard was split".to_owned())),
-            State::OneShard | State::Cut(_) => (true, String::new()),
+            State::OneShard | State::Cut(_) | State::Moment(_) => (true, String::new()),
             State::Latest => (false, "no pause was allowed".to_owned()),
         };
         Ok(Consistency { one_moment, pause_micros: self.pause_micros, reason })
@@ -248,7 +267,7 @@ impl<'a> Source<'a> {
             return Ok(Err((taken.failure, taken.retryable)));
         }
         if !is_whole {
-            self.release(taken.cut).await;
+            release(&admin, taken.cut).await;
             return Ok(Err(("keyspaces are being created or deleted".to_owned(), true)));
         }
         let (mut renewing, mut modules, mut bytes) = (JoinSet::new(), BTreeMap::new(), 0);
@@ -265,14 +284,14 @@ impl<'a> Source<'a> {
         }
         Ok(Ok(Cut { id: taken.cut, unix_ms, modules, _renewing: renewing }))
     }
-
-    async fn release(&self, cut: u64) {
-        // Otherwise its lease ends.
-        drop(timeout(RENEWED_EVERY, self.client.admin().release_cut(cut)).await);
-    }
 }
 
-async fn renew(admin: Admin, cut: u64) {
+pub(crate) async fn release(admin: &Admin, cut: u64) {
+    // Otherwise its lease ends.
+    drop(timeout(RENEWED_EVERY, admin.release_cut(cut)).await);
+}
+
+pub(crate) async fn renew(admin: Admin, cut: u64) {
     loop {
         sleep(RENEWED_EVERY).await;
         // The next read reports a cut that is gone.

@@ -19,7 +19,7 @@
 //!
 //! A backup holds one keyspace: the rows of any plugin as they are stored, all shards at
 //! one moment, and the plugins' modules. [`create_all`] writes a *set*, with a backup of each keyspace
-//! and the replicated users.
+//! and the replicated users. [`create_before`] and [`Moment`] read an earlier state from the cluster's history.
 //! [`Export`] and [`Import`] are for the key-value store alone, and use their client's keyspace.
 //!
 //! Every function that takes [`Options`] also takes `s3://BUCKET/PREFIX` as a folder, with the keys and
@@ -41,6 +41,7 @@ mod import;
 mod keys;
 mod list;
 mod manifest;
+mod moment;
 mod options;
 mod outline;
 mod patience;
@@ -54,7 +55,7 @@ mod visit;
 mod walk;
 mod writer;
 
-pub use create::create;
+pub use create::{create, create_before};
 pub use cut::{Consistency, MAX_PAUSE};
 pub use error::{Error, Result};
 pub use export::Export;
@@ -65,6 +66,7 @@ pub use manifest::{
     Checksum, FORMAT, FileSum, KEYSPACE_FORMAT, KeyspaceSettings, MESSAGES_FORMAT, Manifest,
     Module, Part, SlotSum, Totals, USERS_AND_OUTCOMES_FORMAT,
 };
+pub use moment::{Moment, Row, Rows};
 pub use options::{Options, Progress, Stage};
 pub use restore::{abort_restore, restore};
 pub use series::{Added, Series};

@@ -57,7 +57,7 @@ pub struct Manifest {
     pub feature_level: u32,
     /// The keyspace's number of slots.
     pub slots: u32,
-    /// When it was begun, in milliseconds since 1970 by the client's clock.
+    /// When it was begun, in milliseconds since 1970 by the client's clock; for a [`Moment`](crate::Moment), its time.
     pub created_unix_ms: u64,
     /// All rows together.
     pub totals: Totals,

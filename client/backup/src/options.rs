@@ -50,6 +50,8 @@ pub struct Progress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Stage {
+    /// The nodes rebuild a moment from their history.
+    Rebuilding,
     /// Rows are read from the cluster.
     Reading,
     /// The files are checked against the manifest.
@@ -186,6 +188,7 @@ impl fmt::Debug for Options {
 impl fmt::Display for Stage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
+            Stage::Rebuilding => "rebuilding the moment",
             Stage::Reading => "reading from the cluster",
             Stage::Verifying => "verifying the files",
             Stage::Preparing => "preparing the shards",

@@ -18,6 +18,7 @@ use raft_kv_proto::{
 use crate::{
     error::{Error, Result},
     manifest::KeyspaceSettings,
+    moment::Lease,
     options::Options,
     patience::{Patience, persist},
 };
@@ -98,9 +99,18 @@ impl Scope {
         check_owned(&cluster, name, &found.unowned_slots)?;
         let (max_rate, max_bytes) = (found.max_rate, found.max_bytes);
         let keyspace = KeyspaceSettings { name: name.to_owned(), max_rate, max_bytes };
-        let events = Some(found.events)
-            .filter(|mode| mode.parse().is_ok_and(|mode: EventMode| mode != EventMode::default()));
+        let events = unless_default(found.events);
         Ok(Scope { admin, cluster, keyspace, slots: found.slots, events })
+    }
+
+    /// A keyspace with the settings that it had at a moment. Its shards are not those of the moment.
+    pub(crate) async fn of_moment(lease: &Lease, options: &Options) -> Result<Self> {
+        let (admin, info) = (lease.reader.clone(), &lease.info);
+        let cluster = persist(options, || admin.cluster_for(lease.keyspace())).await?;
+        let (max_rate, max_bytes) = (info.max_rate, info.max_bytes);
+        let keyspace = KeyspaceSettings { name: info.keyspace.clone(), max_rate, max_bytes };
+        let events = unless_default(info.events.clone());
+        Ok(Scope { admin, cluster, keyspace, slots: info.slots, events })
     }
 
     pub(crate) fn is_default(&self) -> bool {
@@ -111,6 +121,11 @@ impl Scope {
     pub(crate) fn shards(&self) -> impl Iterator<Item = &ClusterShard> {
         self.cluster.shards.iter().filter(|shard| shard.keyspace == self.keyspace.name)
     }
+}
+
+fn unless_default(events: String) -> Option<String> {
+    Some(events)
+        .filter(|mode| mode.parse().is_ok_and(|mode: EventMode| mode != EventMode::default()))
 }
 
 /// The names of the keyspaces that serve, in order, confirmed by the meta group.

@@ -41,6 +41,17 @@ impl<'a> Walk<'a> {
         Walk { with_mail, ..self }
     }
 
+    /// Leaves the other slots out.
+    pub(crate) fn only(mut self, slots: impl IntoIterator<Item = u32>) -> Self {
+        self.done.fill(true);
+        for slot in slots {
+            if let Some(done) = self.done.get_mut(slot as usize) {
+                *done = false;
+            }
+        }
+        self
+    }
+
     /// The lowest slot that is not done.
     pub(crate) fn next_slot(&self) -> Option<u32> {
         self.done.iter().position(|done| !done).map(|slot| slot as u32)
@@ -161,8 +172,16 @@ pub(crate) async fn digests(
     with_mail: bool,
     options: &Options,
 ) -> Result<Digests> {
-    let (mut walk, mut all) = (Walk::new(slots).with_mail(with_mail), Digests::new());
-    let mut patience = Patience::new(options);
+    digests_on(admin, Walk::new(slots).with_mail(with_mail), options).await
+}
+
+/// [`digests`] of the slots of a walk.
+pub(crate) async fn digests_on(
+    admin: &Admin,
+    mut walk: Walk<'_>,
+    options: &Options,
+) -> Result<Digests> {
+    let (mut all, mut patience) = (Digests::new(), Patience::new(options));
     while let Some(slot) = walk.next_slot() {
         let bytes = all.values().map(|digest| digest.bytes).sum();
         match shard_digests(admin, &walk, (slot, bytes), options).await {

@@ -4,6 +4,7 @@ mod backup;
 mod begin;
 mod certs;
 mod cluster;
+mod history;
 mod keyspace;
 mod lock;
 mod log_level;
@@ -37,6 +38,7 @@ pub use cluster::{
     BalancerCommand, ClusterCommand, NodeCommand, OperationCommand, Replica, ShardChange,
     ShardCommand,
 };
+pub use history::HistoryCommand;
 pub use keyspace::{Config, CreateKeyspace, KeyspaceCommand, Quotas};
 pub use lock::Lock;
 pub use log_level::LogLevel;
@@ -196,7 +198,7 @@ impl Command {
     /// The variable must not change which roles are granted or where a backup goes, nor conflict with a flag.
     fn ignores_keyspace_variable(&self) -> bool {
         self.is_offline()
-            || matches!(self, Self::User(_))
+            || matches!(self, Self::User(_) | Self::History(HistoryCommand::Purge { .. }))
             || matches!(
                 self,
                 Self::Backup(
@@ -399,6 +401,9 @@ pub enum Command {
     Auth(AuthCommand),
     /// Show the user that a node takes you for, and its roles.
     Whoami,
+    /// List or erase the earlier states of keyspaces that the nodes keep.
+    #[command(subcommand)]
+    History(HistoryCommand),
     /// Create, list, verify and compare backups.
     #[command(subcommand)]
     Backup(BackupCommand),

@@ -7,6 +7,7 @@ mod certs;
 mod cluster;
 mod config;
 mod etcd;
+mod history;
 mod inspect;
 mod keys;
 mod keyspace;
@@ -145,6 +146,7 @@ async fn dispatch(
         Command::User(users) => user::user(remote, printer, users).await,
         Command::Auth(command) => user::auth(remote, printer, command).await,
         Command::Whoami => user::whoami(remote, printer).await,
+        Command::History(command) => history::history(remote, printer, command).await,
         Command::Backup(command) => backup::backup(remote, printer, retry, command).await,
         Command::Restore(restore) => backup::restore(remote, printer, restore).await,
         Command::Export(export) => keys::export(remote, printer, export).await,

@@ -14,9 +14,9 @@ use serde_json::Value;
 use crate::{
     Failure,
     args::{
-        AuthCommand, BalancerCommand, ClusterCommand, Command, KeyspaceCommand, NodeCommand,
-        ObjectCommand, OperationCommand, OutboxCommand, PluginCommand, Rotate, ShardChange,
-        ShardCommand, TimerCommand, UserCommand, WorkflowCommand,
+        AuthCommand, BalancerCommand, ClusterCommand, Command, HistoryCommand, KeyspaceCommand,
+        NodeCommand, ObjectCommand, OperationCommand, OutboxCommand, PluginCommand, Rotate,
+        ShardChange, ShardCommand, TimerCommand, UserCommand, WorkflowCommand,
     },
 };
 
@@ -157,6 +157,7 @@ fn effect_of(command: &Command) -> Effect {
         | Command::Workflow(_)
         | Command::Status { .. }
         | Command::Top(_)
+        | Command::History(HistoryCommand::List)
         | Command::Backup(_)
         | Command::Export(_)
         | Command::Timer(TimerCommand::List(_))
@@ -175,6 +176,7 @@ fn effect_of(command: &Command) -> Effect {
         | Command::Cluster(ClusterCommand::Level) => Effect::Reads,
         Command::Lock(_)
         | Command::Auth(_)
+        | Command::History(HistoryCommand::Purge { .. })
         | Command::Restore(_)
         | Command::Import(_)
         | Command::LogLevel(_)

@@ -1,6 +1,7 @@
 //! Results as text.
 
 pub mod cluster;
+pub mod history;
 pub mod keyspace;
 pub mod outbox;
 pub mod plugin;

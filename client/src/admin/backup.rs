@@ -105,8 +105,25 @@ impl Admin {
         cut: u64,
         shard: v1::ReadShardRequest,
     ) -> Result<(v1::ShardPosition, ShardStream)> {
-        let mut request = v1::ReadCutRequest::default();
-        (request.cut, request.shard) = (cut, Some(shard));
+        self.read_cut_with(message!(v1::ReadCutRequest { cut, shard: Some(shard) })).await
+    }
+
+    /// [`Admin::read_cut`] at an [open moment](Admin::open_moment). The client's keyspace has to be the moment's, or
+    /// `default` if that is deleted.
+    pub async fn read_moment(
+        &self,
+        moment: &v1::OpenMomentResponse,
+        shard: v1::ReadShardRequest,
+    ) -> Result<(v1::ShardPosition, ShardStream)> {
+        let (cut, keyspace_id) = (moment.cut, Some(moment.keyspace_id));
+        self.read_cut_with(message!(v1::ReadCutRequest { cut, shard: Some(shard), keyspace_id }))
+            .await
+    }
+
+    async fn read_cut_with(
+        &self,
+        request: v1::ReadCutRequest,
+    ) -> Result<(v1::ShardPosition, ShardStream)> {
         let read = |channel, request: v1::ReadCutRequest| async move {
             let mut request = Request::new(request);
             request.extensions_mut().insert(OpenEnded);

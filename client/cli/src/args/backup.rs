@@ -9,7 +9,9 @@ use std::{
 
 use clap::{Subcommand, ValueEnum};
 use raft_kv_backup::{ImportFormat, MAX_PAUSE};
-use raft_kv_client::variables::unless_empty;
+use raft_kv_client::{Before, variables::unless_empty};
+
+use super::history::{TIME_EXPECTED, before};
 
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
@@ -57,6 +59,10 @@ pub struct CreateBackup {
     /// destination stands for its newest backup.
     #[arg(long, value_name = "DIR")]
     pub base: Option<PathBuf>,
+    /// Back up an earlier state from history, the last one before this time: 2026-05-04T09:30:00Z, 2h (ago), or now.
+    #[arg(long, value_name = "TIME", value_parser = before)]
+    #[arg(conflicts_with_all = ["all_keyspaces", "keep", "max_pause", "no_pause"])]
+    pub before: Option<Before>,
     /// Write into a sub-folder named by the time, verify it, and delete all but this many backups.
     #[arg(long, value_name = "COUNT", value_parser = count)]
     pub keep: Option<NonZeroUsize>,
@@ -217,10 +223,7 @@ fn time(text: &str) -> Result<SystemTime, &'static str> {
         Ok(ago) => SystemTime::now().checked_sub(ago),
         Err(_) => text.parse::<chrono::DateTime<chrono::FixedOffset>>().ok().map(SystemTime::from),
     };
-    time.ok_or(
-        "expected a time with seconds and a zone, such as 2026-05-04T09:30:00Z or \
-         2026-05-04T11:30:00+02:00; an age, such as 2h; or now",
-    )
+    time.ok_or(TIME_EXPECTED)
 }
 
 fn bytes(text: &str) -> Result<u64, String> {

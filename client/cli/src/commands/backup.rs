@@ -122,6 +122,12 @@ async fn back_up(
 ) -> Result<Vec<Summary>> {
     let client = remote.connect().await?;
     let (dir, base) = (&create.dir, create.base.as_deref());
+    if let Some(before) = create.before {
+        let manifest = Box::pin(backup::create_before(&client, dir, base, before, options)).await?;
+        let (text, object) = created(&manifest, base.is_some());
+        let time = raft_kv_text::rfc3339_millis(manifest.created_unix_ms);
+        return Ok(vec![(format!("{text}history   the state of {time}\n"), object)]);
+    }
     let summaries =
         |all: &[Manifest]| Vec::from_iter(all.iter().map(|one| created(one, base.is_some())));
     Ok(match create.keep {

@@ -200,6 +200,24 @@ pub fn print_end(printer: &mut Printer, ended: Result<ClusterOperation, Error>) 
     Err(failure)
 }
 
+/// [`print_end`], and then the command that returns a keyspace to the moment before the operation.
+pub fn print_end_with_undo(
+    printer: &mut Printer,
+    ended: Result<ClusterOperation, Error>,
+    keyspace: &str,
+) -> Result {
+    let undo = match &ended {
+        Ok(operation) => operation.undo_command(keyspace),
+        Err(Error::StillRunning { operation }) => operation.undo_command(keyspace),
+        Err(_) => None,
+    };
+    let outcome = print_end(printer, ended);
+    if let Some(undo) = undo {
+        printer.print(&format!("to return to the data as it was before: {undo}\n"), [])?;
+    }
+    outcome
+}
+
 /// The time since 1970.
 pub fn now() -> Duration {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()

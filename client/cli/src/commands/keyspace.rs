@@ -3,7 +3,10 @@
 use raft_kv_client::{ClusterKeyspace, CreatedKeyspace, Grants, NewKeyspace, Quota};
 
 use super::{
-    cluster::print_end, config::config_bytes, plugin::warn_of_little_fuel, user::unconfirmed,
+    cluster::{print_end, print_end_with_undo},
+    config::config_bytes,
+    plugin::warn_of_little_fuel,
+    user::unconfirmed,
 };
 use crate::{
     Failure, Printer, Remote, Result,
@@ -38,7 +41,7 @@ pub async fn keyspace(remote: &Remote, printer: &mut Printer, command: KeyspaceC
         KeyspaceCommand::Create(create) => create_keyspace(remote, printer, create).await,
         KeyspaceCommand::Delete { name, force } => {
             let ended = remote.admin().await?.delete_keyspace(&name, force).await;
-            print_end(printer, ended)
+            print_end_with_undo(printer, ended, &name)
         }
         KeyspaceCommand::Quota { name, quotas } => set_quota(remote, printer, &name, quotas).await,
         KeyspaceCommand::LeaderZone { name, zone, clear } => {

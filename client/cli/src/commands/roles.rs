@@ -4,7 +4,10 @@ use raft_kv_backup::Cause;
 use raft_kv_client::Error;
 use raft_kv_users::Role;
 
-use crate::{Failure, args::Command};
+use crate::{
+    Failure,
+    args::{Command, HistoryCommand},
+};
 
 #[derive(Clone, Copy)]
 pub(super) enum Need {
@@ -20,6 +23,7 @@ impl Need {
     pub(super) fn of(command: &Command) -> Self {
         match command {
             Command::Backup(_) => Need::Whole("backup", Role::Backup),
+            Command::History(HistoryCommand::List) => Need::Whole("history list", Role::Backup),
             Command::Restore(_) => Need::Whole("restore", Role::Admin),
             Command::Plugin(crate::args::PluginCommand::Rows(_)) => {
                 Need::Whole("plugin rows", Role::Backup)

@@ -3,6 +3,7 @@
 use raft_kv_client::{BacklogsResponse, ClusterFault, ClusterState, Error};
 
 use super::{
+    backup::utc,
     cluster::now,
     keyspace::warn_of_keyspaces,
     slot_locks::old_lock,
@@ -17,10 +18,11 @@ pub async fn node_status(remote: &Remote, printer: &mut Printer) -> Result {
 
 pub async fn cluster_status(remote: &Remote, printer: &mut Printer) -> Result {
     let cluster = remote.cluster().await?;
-    let (faults, backlogs, lock, ()) = tokio::join!(
+    let (faults, backlogs, lock, reach, ()) = tokio::join!(
         faults(remote, printer,),
         backlogs(remote, printer, &cluster),
         old_lock(remote, printer,),
+        history_reach(remote),
         check_keyspaces(remote, printer,)
     );
     let BacklogsResponse { keyspaces: backlogs, failed_runs, .. } =
@@ -46,7 +48,16 @@ pub async fn cluster_status(remote: &Remote, printer: &mut Printer) -> Result {
         text += &text::slot_locks::oldest(&lock);
         object["oldest_lock"] = json::of(&lock);
     }
+    if let Some(from) = reach {
+        text += &format!("\nhistory reaches back to {}\n", utc(from));
+        object["history_from_unix_ms"] = from.into();
+    }
     printer.print(&text, [object])
+}
+
+/// None from a node of 0.3.0 too. The faults tell if a node's history has failed.
+async fn history_reach(remote: &Remote) -> Option<u64> {
+    remote.admin().await.ok()?.history_reach().await.ok()?
 }
 
 async fn faults(remote: &Remote, printer: &Printer) -> Vec<ClusterFault> {

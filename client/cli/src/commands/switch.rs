@@ -10,7 +10,7 @@ use raft_kv_client::{
 };
 use raft_kv_interface::FindingKind;
 
-use super::{cluster::print_end, config::config_bytes, plugin::warn_of_little_fuel};
+use super::{cluster::print_end_with_undo, config::config_bytes, plugin::warn_of_little_fuel};
 use crate::{
     Failure, Printer, Remote, Result,
     args::{Activate, Checks, Output, RollBack},
@@ -96,8 +96,9 @@ async fn carry_out(
         Switch::Forward(to) => Change::ActivatePlugin(to.allow_breaking(is_allowed)),
         Switch::Back(rollback) => Change::RollBack(rollback),
     };
+    let keyspace = client.current_keyspace().await?.name;
     let ended = admin.change(change).await;
-    print_end(printer, ended)
+    print_end_with_undo(printer, ended, &keyspace)
 }
 
 /// Asks if a dry run finds breaking changes. A no is an error, and false means that nothing was asked.

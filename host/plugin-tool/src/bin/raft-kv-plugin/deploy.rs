@@ -257,7 +257,10 @@ impl Deploy {
         self.await_earlier_switches(&client, &report).await?;
         if let Some(switch) = self.plan(&client, has_objects, &mut report).await? {
             self.rehearse(&client, &switch, &mut report).await?;
-            report.operation = Some(self.activate(&client, switch).await?);
+            let operation = report.operation.insert(self.activate(&client, switch).await?);
+            if let Some(undo) = operation.undo_command(&keyspace) {
+                say(&format!("to return to the data as it was before: {undo}"))?;
+            }
             say(&report.runs())?;
         }
         Ok(report)

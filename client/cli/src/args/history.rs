@@ -1,0 +1,51 @@
+//! The commands of history, and the times that select a moment of it.
+
+use std::time::SystemTime;
+
+use clap::Subcommand;
+use raft_kv_client::Before;
+
+#[derive(Debug, Subcommand)]
+pub enum HistoryCommand {
+    /// List the times that a keyspace can go back to, with its plugins and the gaps.
+    List,
+    /// Erase the history of all keyspaces, and the deleted data in the nodes' databases.
+    ///
+    /// A node that is down erases its history when it returns. The exit code is 3 until every node
+    /// has finished.
+    Purge {
+        /// Confirm that no keyspace can go back to an earlier time afterwards.
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+/// Reads a time in RFC 3339, an age, or `now`.
+pub(super) fn before(text: &str) -> Result<Before, &'static str> {
+    if text == "now" {
+        return Ok(Before::Now);
+    }
+    let time = text.parse::<chrono::DateTime<chrono::FixedOffset>>().map(SystemTime::from);
+    time.map(Before::from).or_else(|_| super::ttl(text).map(Before::Age)).map_err(|_| TIME_EXPECTED)
+}
+
+pub(super) const TIME_EXPECTED: &str = "expected a time with seconds and a zone, such as \
+    2026-05-04T09:30:00Z or 2026-05-04T11:30:00+02:00; an age, such as 2h; or now";
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_printed_time_selects_its_millisecond() {
+        let printed = raft_kv_text::rfc3339_millis(1_777_887_000_125);
+        assert_eq!(before(&printed), Ok(Before::UnixMs(1_777_887_000_125)));
+        assert_eq!(before("1970-01-01T02:00:01+02:00"), Ok(Before::UnixMs(1000)));
+        assert_eq!(before("10m"), Ok(Before::Age(Duration::from_secs(600))));
+        for wrong in ["", "10", "0s", "2026-05-04", "2026-05-04T09:30:00"] {
+            assert_eq!(before(wrong), Err(TIME_EXPECTED), "{wrong}");
+        }
+    }
+}
