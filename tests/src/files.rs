@@ -8,7 +8,8 @@ use std::{
 
 use sha2::{Digest, Sha256};
 
-/// All files below a folder, with paths relative to it, in order.
+/// All files below a folder, with paths relative to it, in order. A node's `state/history` is left out: it has links
+/// to the database's files, and counts as free space.
 ///
 /// # Panics
 /// If the folder cannot be read.
@@ -19,6 +20,7 @@ pub fn files_below(folder: &Path) -> Vec<PathBuf> {
         for entry in fs::read_dir(&next).expect("the folder can be read") {
             let path = entry.expect("the folder can be read").path();
             match path.is_dir() {
+                true if path.ends_with("state/history") => {}
                 true => folders.push(path),
                 false => files.push(path.strip_prefix(folder).unwrap().to_owned()),
             }

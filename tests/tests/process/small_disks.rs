@@ -38,8 +38,12 @@ impl SmallDisks {
         disks
     }
 
-    /// A node that sees the disks.
+    /// A node that sees the disks. It keeps no history, which would count as free beside [`Disk::leave`].
     pub fn node(&self) -> NodeOptions {
+        self.node_with_history().env("RAFT_KV_STORAGE_HISTORY_TIME", "0")
+    }
+
+    pub fn node_with_history(&self) -> NodeOptions {
         NodeOptions::new().program(self.folder.path().join("node"))
     }
 

@@ -11,6 +11,7 @@ mod forwarded;
 mod frozen;
 mod halted;
 mod healing;
+mod history;
 mod monitoring;
 mod nodes;
 mod outages;

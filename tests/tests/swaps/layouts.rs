@@ -2,37 +2,10 @@
 
 use raft_kv_tests::{Node, NodeOptions, cli};
 
-/// A plugin that stores a price in decimal digits. Its `migrate` checks nothing but the direction: up
-/// multiplies by 100, and down divides.
 fn prices(version: &str, lines: &str, migrates: bool) -> Vec<u8> {
     let export = if migrates { r#"(export "migrate")"# } else { "" };
-    let text = format!(
-        r#"(module (@custom "raftkv" "name=prices\nversion={version}\n{lines}\n")
-    (import "raftkv_v1" "next_command" (func $next (param i32 i32) (result i64)))
-    (import "raftkv_v1" "get" (func $get (param i32 i32 i32 i32) (result i64)))
-    (import "raftkv_v1" "put" (func $put (param i32 i32 i32 i32)))
-    (import "raftkv_v1" "respond" (func $respond (param i32 i32)))
-    (memory (export "memory") 1)
-    (data (i32.const 0) "price")
-    (global $len (mut i32) (i32.const 0))
-    (func $pull (result i32)
-        (global.set $len (i32.wrap_i64 (call $next (i32.const 100) (i32.const 999))))
-        (i32.lt_s (global.get $len) (i32.const 0)))
-    (func $load (result i32)
-        (i32.wrap_i64 (call $get (i32.const 0) (i32.const 5) (i32.const 100) (i32.const 99))))
-    (func $store (param i32) (call $put (i32.const 0) (i32.const 5) (i32.const 100) (local.get 0)))
-    (func (export "apply") (loop (br_if 1 (call $pull)) (call $store (global.get $len)) (br 0)))
-    (func (export "query")
-        (loop (br_if 1 (call $pull)) (call $respond (i32.const 100) (call $load)) (br 0)))
-    (func {export} (local $more i32)
-        (loop (br_if 1 (call $pull))
-            (local.set $more (select (i32.const 2) (i32.const -2)
-                (i32.eq (i32.load8_u (i32.const 110)) (i32.const 117))))
-            (br_if 0 (i32.lt_s (call $load) (i32.const 0)))
-            (i32.store16 offset=100 (call $load) (i32.const 0x3030))
-            (call $store (i32.add (call $load) (local.get $more)))
-            (br 0))))"#
-    );
+    let text = include_str!("../../fixtures/prices.wat").replace("VERSION", version);
+    let text = text.replace("LINES", lines).replace("EXPORT", export);
     wat::parse_str(text).unwrap()
 }
 

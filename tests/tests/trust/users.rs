@@ -6,6 +6,7 @@ mod backup;
 mod command_line;
 mod console;
 mod file;
+mod history;
 mod import;
 mod keys;
 mod keyspaces;

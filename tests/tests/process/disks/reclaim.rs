@@ -106,7 +106,7 @@ fn files_that_a_sweep_replaces_during_a_get_are_deleted() {
 #[ignore = "needs user namespaces: make test runs it if they are allowed"]
 async fn a_cluster_that_filled_its_disks_takes_writes_again_once_its_keys_are_deleted() {
     let small = SmallDisks::new();
-    let mut cluster = ClusterOptions::new().node(small.node()).create();
+    let mut cluster = ClusterOptions::new().node(small.node_with_history()).create();
     let disks = [0, 1, 2].map(|place| small.mount(cluster.node(place).data_dir(), 128));
     cluster.launch_all();
     cluster.wait_until_ready();

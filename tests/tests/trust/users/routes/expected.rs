@@ -68,7 +68,7 @@ pub(in crate::users) const KEYS: [&str; 48] = [
     "/raftkv.v1.StateMachine/Wait",
     "/raftkv.v1.StateMachine/Watch",
 ];
-pub(super) const MONITOR: [&str; 35] = [
+pub(super) const MONITOR: [&str; 36] = [
     "GET /status",
     "GET /metrics",
     "GET /admin/cluster",
@@ -102,16 +102,21 @@ pub(super) const MONITOR: [&str; 35] = [
     "/raftkv.v1.Admin/PreviewRemoval",
     "/raftkv.v1.Outbox/Backlogs",
     "/raftkv.v1.SlotLocks/List",
+    "/raftkv.v1.History/Reach",
     "GET /admin/auth",
     "/raftkv.v1.Users/Confirm",
 ];
-pub(super) const BACKUP: [&str; 8] = [
+pub(super) const BACKUP: [&str; 12] = [
     "GET /admin/auth/users",
     "/raftkv.v1.Users/Export",
     "/raftkv.v1.Cuts/TakeCut",
     "/raftkv.v1.Cuts/ReadShard",
     "/raftkv.v1.Cuts/Renew",
     "/raftkv.v1.Cuts/Release",
+    "/raftkv.v1.History/List",
+    "/raftkv.v1.History/Mark",
+    "/raftkv.v1.History/Open",
+    "/raftkv.v1.History/DownloadModule",
     "/raftkv.v1.Admin/ReadShard",
     "/raftkv.v1.Admin/DownloadPlugin",
 ];
@@ -198,6 +203,7 @@ pub(super) const ADMIN: &[&str] = &[
     "/raftkv.v1.Timers/List",
     "/raftkv.v1.Timers/Remove",
     "/raftkv.v1.Timers/Retry",
+    "/raftkv.v1.History/Purge",
     "/raftkv.v1.Users/Add",
     "/raftkv.v1.Users/Configure",
     "/raftkv.v1.Users/Grant",
