@@ -105,6 +105,12 @@ macro_rules! cluster_views {
                 /// Whether a restore has closed it to clients; absent from nodes of 0.3.0.
                 #[serde(skip_serializing_if = "Option::is_none")]
                 pub closed_for_restore: Option<bool>,
+                /// Whether its timers, workflows, messages and outside calls wait since a restore.
+                #[serde(skip_serializing_if = "std::ops::Not::not")]
+                pub paused: bool,
+                /// Whether a restore in place is unfinished.
+                #[serde(skip_serializing_if = "std::ops::Not::not")]
+                pub replacing: bool,
                 /// The part of its events that nodes keep for watches: `values`, `keys` or `off`.
                 pub events: &'static str as String,
                 /// The plugins that its shards run.

@@ -53,6 +53,17 @@ impl Identities {
         read_keys(file, expected, |key| identity(key).is_some()).map(Identities)
     }
 
+    /// Those of a backup's public keys whose secret keys these are. Anyone who can write the backup can add others.
+    #[allow(deprecated, reason = "`age-keygen` makes X25519 keys by default")]
+    pub(crate) fn own_among(&self, keys: &Recipients) -> Option<Recipients> {
+        let public = |key: &String| match key.parse::<x25519::Identity>() {
+            Ok(key) => Some(key.to_public().to_string()),
+            Err(_) => Some(key.parse::<pq::Identity>().ok()?.to_public().to_string()),
+        };
+        let own = self.0.iter().filter_map(public).filter(|key| keys.0.contains(key));
+        Some(Recipients(own.collect())).filter(|own| !own.0.is_empty())
+    }
+
     pub(crate) fn decrypt<R: Read>(&self, input: R) -> Result<StreamReader<R>, DecryptError> {
         let keys = Vec::from_iter(self.0.iter().filter_map(|key| identity(key)));
         Decryptor::new(input)?.decrypt(keys.iter().map(|key| &**key as _))

@@ -13,6 +13,9 @@
 //! raft_kv_backup::restore(&new, "monday".as_ref(), &options).await?;
 //! // A copy beside the original, which keeps serving.
 //! raft_kv_backup::restore(&old.keyspace("copy"), "monday".as_ref(), &options).await?;
+//! // Back to Monday in place. The present state goes into the folder `friday` first.
+//! raft_kv_backup::replace(&old, "monday".as_ref(), "friday".as_ref(), &options).await?;
+//! old.admin().resume_keyspace("default").await?;
 //! # Ok(())
 //! # }
 //! ```
@@ -68,7 +71,7 @@ pub use manifest::{
 };
 pub use moment::{Moment, Row, Rows};
 pub use options::{Options, Progress, Stage};
-pub use restore::{abort_restore, restore};
+pub use restore::{Replaced, abort_restore, replace, restore};
 pub use series::{Added, Series};
 pub use set::{
     Restored, SetRestore, compare_all, confine_roles, create_all, is_set, read_users, restore_all,

@@ -27,6 +27,7 @@ pub struct Options {
     pub(crate) max_pause: Duration,
     pub(crate) allows_open: bool,
     pub(crate) keeps_access: bool,
+    pub(crate) is_paused: bool,
     pub(crate) recipients: Option<Recipients>,
     pub(crate) identities: Option<Identities>,
     pub(crate) machine_credentials: bool,
@@ -75,6 +76,7 @@ impl Options {
             max_pause: MAX_PAUSE,
             allows_open: false,
             keeps_access: false,
+            is_paused: false,
             recipients: None,
             identities: None,
             machine_credentials: false,
@@ -114,6 +116,14 @@ impl Options {
     /// By default they can use only a backup of that keyspace.
     pub fn keep_access(mut self, is_kept: bool) -> Self {
         self.keeps_access = is_kept;
+        self
+    }
+
+    /// Sets whether a restored keyspace runs no timers, workflows, messages and outside calls until
+    /// [`Admin::resume_keyspace`](raft_kv_client::Admin::resume_keyspace). It serves clients meanwhile. By default
+    /// only [`replace`](crate::replace) pauses it. This requires feature level 6.
+    pub fn paused(mut self, is_paused: bool) -> Self {
+        self.is_paused = is_paused;
         self
     }
 

@@ -1,4 +1,4 @@
-//! Restoring a backup into a new or empty keyspace.
+//! Restoring a backup into a new or empty keyspace. For one with data, see `in_place`.
 //!
 //! 1. The files are verified, and the cluster must check users if the source did. The keyspace is created closed if need be (`keyspace`), and must have room (`fit`).
 //! 2. Each shard gets the plugin of its slots while it is empty, and is closed to clients (`prepare`).
@@ -10,9 +10,11 @@
 //! got, so running it again goes on from there.
 
 mod fit;
+mod in_place;
 mod keyspace;
 mod prepare;
 mod rows;
+mod saving;
 
 use std::path::Path;
 
@@ -36,6 +38,8 @@ use crate::{
     walk::{digests, slots_of, survey},
 };
 
+pub use in_place::{Replaced, replace};
+
 /// Shards that take a step at once; a node flushes once for all that wait.
 const SHARDS_AT_ONCE: usize = 32;
 
@@ -50,7 +54,7 @@ struct Restore<'a> {
 /// Restores a backup into the keyspace that the client names, or else into the one that it was taken of.
 ///
 /// The keyspace is created if it does not exist. Otherwise it has to be empty and have the backup's number
-/// of slots, with any nodes and shards. Other keyspaces keep serving.
+/// of slots, with any nodes and shards. Other keyspaces keep serving. For a keyspace with data, see [`replace`].
 ///
 /// Clients are refused until all rows are there and match the backup. After a failure they still are:
 /// call this again to go on, or [`abort_restore`] to leave the keyspace empty.
@@ -100,15 +104,7 @@ pub(crate) async fn restore_verified(
     let restore = Restore::new(client, folder, manifest, options).await?;
     check_slots(manifest, &restore.scope)?;
     let shards = restore.prepare().await?;
-    // A shard that is not sealed may lack rows even beside sealed ones: after a lost majority.
-    if shards.iter().any(|shard| shard.restoring.is_some() && !shard.is_sealed) {
-        let found = match shards.iter().all(|shard| shard.is_empty) {
-            true => Digests::new(),
-            false => restore.read_back(&shards).await?,
-        };
-        restore.write_rows(differing(manifest, &found)).await?;
-        check_same(manifest, &restore.read_back(&shards).await?)?;
-    }
+    restore.fill(&shards).await?;
     options.report(Stage::Opening, 0, (0, 0));
     restore.set_quotas().await?;
     restore.take_step(Step::Seal, &shards).await?;
@@ -159,12 +155,18 @@ pub(crate) async fn is_pending(
 }
 
 /// Ends an unfinished restore into the client's keyspace: its rows are removed, and the empty shards serve
-/// again. Gives the number of shards that were being restored.
+/// again. After a [`replace`] that has cleared nothing, they serve with their old rows. Gives the number of shards
+/// that were being restored.
 ///
 /// # Errors
-/// [`Error::Refused`] if the restore has all its rows and has begun to open the shards.
+/// [`Error::Refused`] if the restore has all its rows and has begun to open the shards. [`Error::Cluster`] with a
+/// conflict, which names the saved state, if a [`replace`] has begun to clear them.
 pub async fn abort_restore(client: &RaftKVClient, options: &Options) -> Result<usize> {
     let scope = Scope::of(client, options).await?;
+    let reopened = match scope.view(options).await?.replacing {
+        true => in_place::abort(&scope, 0, options).await?,
+        false => 0,
+    };
     let shards = survey(&scope.admin, scope.slots, options).await?;
     if shards.iter().any(|shard| shard.is_sealed) {
         let message = "the restore is complete but for opening the shards, and cannot be aborted: \
@@ -176,7 +178,7 @@ pub async fn abort_restore(client: &RaftKVClient, options: &Options) -> Result<u
     let was_closed = |shard: &&ShardPosition| {
         shard.restoring.is_some() || (was_marked && shard.restored_from.is_none())
     };
-    Ok(shards.iter().filter(was_closed).count())
+    Ok(shards.iter().filter(was_closed).count().max(reopened))
 }
 
 impl Restore<'_> {
@@ -193,6 +195,20 @@ impl Restore<'_> {
         let requests = steps_for(step, shards).into_iter().map(|request| self.protect(request));
         let requests = Vec::from_iter(requests);
         send_steps(&self.scope.admin, &requests, self.options).await
+    }
+
+    /// Writes the rows that the shards lack, and compares all rows with the backup.
+    async fn fill(&self, shards: &[ShardPosition]) -> Result<()> {
+        // A shard that is not sealed may lack rows even beside sealed ones: after a lost majority.
+        if shards.iter().all(|shard| shard.restoring.is_none() || shard.is_sealed) {
+            return Ok(());
+        }
+        let found = match shards.iter().all(|shard| shard.is_empty) {
+            true => Digests::new(),
+            false => self.read_back(shards).await?,
+        };
+        self.write_rows(differing(self.manifest, &found)).await?;
+        check_same(self.manifest, &self.read_back(shards).await?)
     }
 
     /// The digests of what the shards hold. The rate applies only if other keyspaces share the nodes.

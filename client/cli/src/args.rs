@@ -407,7 +407,7 @@ pub enum Command {
     /// Create, list, verify and compare backups.
     #[command(subcommand)]
     Backup(BackupCommand),
-    /// Restore a backup into a new or empty keyspace, or go on with an unfinished restore.
+    /// Restore a backup into a new or empty keyspace, or with --replace over its data, or go on with an unfinished restore.
     Restore(Restore),
     /// Print keys, values and TTLs as JSON lines.
     Export(Export),

@@ -183,7 +183,7 @@ fn effect_of(command: &Command) -> Effect {
         | Command::Balancer(_)
         | Command::Cluster(_)
         | Command::Keyspace(Keyspace::Quota { .. } | Keyspace::LeaderZone { .. })
-        | Command::Keyspace(Keyspace::Grant(_) | Keyspace::Revoke(_))
+        | Command::Keyspace(Keyspace::Grant(_) | Keyspace::Revoke(_) | Keyspace::Resume { .. })
         | Command::Shard(Shard::TransferLeader(_))
         | Command::Plugin(Plugin::Upload { .. }) => Effect::Repeatable,
         _ => Effect::Writes,

@@ -192,6 +192,18 @@ impl Admin {
         Ok(())
     }
 
+    /// Takes a step of a restore in place, on all shards.
+    ///
+    /// # Errors
+    /// [`Error::Conflict`] if the step is out of order, or another run has taken the restore over.
+    pub async fn replace_keyspace(
+        &self,
+        request: v1::ReplaceKeyspaceRequest,
+    ) -> Result<v1::ReplaceKeyspaceResponse> {
+        let ask = |channel, request| async move { admin(channel).replace_keyspace(request).await };
+        Ok(self.cluster.call_within(self.bind_bulk().await?, request, ask).await?.answer)
+    }
+
     /// Binds the client to its keyspace, and gives the time that is left for a call.
     async fn bind_bulk(&self) -> Result<Duration> {
         self.cluster.bind(self.cluster.request_timeout + EXTRA_TIME).await

@@ -219,6 +219,15 @@ impl Admin {
         self.once(request, set).await.map(drop)
     }
 
+    /// Lets the timers, workflows, messages and outside calls of a restored keyspace run again. Says whether it was
+    /// paused. Calls that were made after its backup are made again, with their old idempotency keys.
+    pub async fn resume_keyspace(&self, name: &str) -> Result<bool> {
+        check_name(name)?;
+        let request = message!(v1::ResumeKeyspaceRequest { keyspace: name.to_owned() });
+        let ask = |channel, request| async move { admin(channel).resume_keyspace(request).await };
+        Ok(self.once(request, ask).await?.was_paused)
+    }
+
     /// The zone that a keyspace prefers for its leaders.
     pub async fn leader_zone(&self, name: &str) -> Result<Option<String>> {
         check_name(name)?;

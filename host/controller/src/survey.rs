@@ -188,7 +188,7 @@ impl Survey {
         let reasons: Vec<String> =
             by_reason.iter().map(|(why, nodes)| format!("{}: {why}", nodes.join(", "))).collect();
         let name = &self.shard.name;
-        let advice = match self.shard.is_restoring() {
+        let advice = match self.shard.takes_rows() {
             true => how_to_replace(name),
             false => format!(
                 "rebuild it from one of them (raft-kv-client shard rebuild {name} --from NODE), or \
@@ -221,7 +221,7 @@ impl Survey {
             format!("node {from} has no replica of shard {name}, or can not be reached")
         })?;
         // The new group would serve a part of the backup as if it were all.
-        if self.shard.is_restoring() {
+        if self.shard.takes_rows() {
             let advice = how_to_replace(name);
             return Err(format!("shard {name} cannot be rebuilt during a restore; {advice}"));
         }

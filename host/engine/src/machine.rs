@@ -11,8 +11,8 @@
 //! | entry | when proposed | when applied |
 //! |---|---|---|
 //! | commands | slot routed to this shard | each: slot owned, shard not frozen, `not_after` not passed, slot not locked, not answered before |
-//! | wakes | due by the leader's estimate | as commands, and the module takes wakes; not whether they are due |
-//! | orders of messages | a grant | slot owned and not locked, shard not frozen, the keyspace's id |
+//! | wakes | due by the leader's estimate | as commands, the module takes wakes, timers not paused; not whether they are due |
+//! | orders of messages | a grant | slot owned and not locked, shard neither frozen nor paused, the keyspace's id |
 //! | orders of transactions | none | slot owned, shard not frozen, the keyspace's id; each call as a command |
 //! | change of members | the rules of `Membership::after`, promoted learners caught up, exact epoch | those rules, exact epoch, shard neither prepared nor frozen nor retired |
 //! | leaving a joint configuration | the group is joint | exact epoch |
@@ -25,6 +25,8 @@
 //! | set the time | the same | exact epoch, serving |
 //! | retire | the same | exact epoch, serving, all replicas voters, empty unless forced |
 //! | a step of a restore | the same | exact epoch; to begin: serving, empty, the backup's plugin |
+//! | a step of a restore in place | the same | exact epoch; to clear: held or restoring; waits for the module |
+//! | resume | the same | exact epoch, serving |
 //! | meta's commands | none | each by its own rule (`meta`) |
 
 mod activation;

@@ -170,10 +170,18 @@ impl Couriers {
         }
     }
 
-    /// Why a letter of a shard that this node leads has not ended yet, if an attempt has failed.
+    /// Why a letter of a shard that this node leads has not ended yet, if an attempt has failed or none is made.
     pub fn trouble(&self, group: GroupId, slot: Slot, letter: &Letter) -> Option<Trouble> {
+        if let Some(notice) = self.pause_notice(group) {
+            return Some(Trouble { attempts: 0, ..Trouble::new(&notice) });
+        }
         let desk = self.desks.lock().get(&group).cloned()?;
         desk.plan.lock().trouble_of(slot, letter)
+    }
+
+    fn pause_notice(&self, group: GroupId) -> Option<String> {
+        let table = self.routing.table();
+        table.pause_notice(table.group(group).filter(|route| route.is_paused)?.keyspace)
     }
 
     /// Ends the back-offs of a shard's letters.
@@ -211,8 +219,11 @@ impl Couriers {
             let Desk { group, keyspace, .. } = *desk;
             let reader = self.machine.reader(group, Freshness::Any).ok()?;
             let (waiting, dead) = desk.count(&reader).ok()?;
-            let (oldest_ms, troubles) =
-                if waiting == 0 { Default::default() } else { desk.plan.lock().survey() };
+            let (oldest_ms, troubles) = match self.pause_notice(group) {
+                _ if waiting == 0 => Default::default(),
+                Some(notice) => (None, BTreeSet::from([notice])),
+                None => desk.plan.lock().survey(),
+            };
             Some(Backlog { group, keyspace, waiting, dead, oldest_ms, troubles })
         };
         desks.into_iter().filter_map(backlog).collect()

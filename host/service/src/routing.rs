@@ -12,6 +12,7 @@ mod lagging;
 mod leaders;
 mod level;
 mod lines;
+mod paused;
 mod time;
 
 use std::{
@@ -78,6 +79,8 @@ pub struct ShardRoute {
     pub generation: u64,
     /// Whether it is closed to clients until a restore has filled it.
     pub is_restoring: bool,
+    /// Whether its timers and messages wait since a restore.
+    pub is_paused: bool,
     /// Its plugin's name; empty if it is not known here.
     pub plugin: Arc<str>,
     /// The API that serves its plugin, besides commands and queries.
@@ -301,6 +304,7 @@ impl Routing {
                 session_ahead_ms: record.session_ahead_ms,
                 generation: record.lineage.generation.0,
                 is_restoring,
+                is_paused: record.is_paused,
                 metrics: self.metrics.shard(name, &plugin),
                 hint: known.map(|route| Arc::clone(&route.hint)).unwrap_or_default(),
                 answer_bytes: known
@@ -538,6 +542,7 @@ mod tests {
             session_ahead_ms: 0,
             generation: 0,
             is_restoring: false,
+            is_paused: false,
             plugin: plugin.into(),
             protocol: Protocol::named(plugin),
             module: PluginId::default(),

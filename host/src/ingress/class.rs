@@ -342,9 +342,10 @@ impl Class {
                 "ActivatePlugin" | "RollBackPlugin" | "TryRollBackPlugin" | "PreviewActivation"
                 | "PreviewRollback",
             ) => traced.role_in_keyspace(Role::Admin).audited(Audit::Change),
-            ("raftkv.v1.Admin", "CreateShard" | "RestoreShard" | "RestoreRows") => {
-                traced.in_keyspace().audited(Audit::Change)
-            }
+            (
+                "raftkv.v1.Admin",
+                "CreateShard" | "RestoreShard" | "RestoreRows" | "ReplaceKeyspace",
+            ) => traced.in_keyspace().audited(Audit::Change),
             // These name a keyspace that may be deleted, so the service checks the role.
             ("raftkv.v1.History", "List") => {
                 Class { need: Need::User, ..traced }.audited(Audit::Read)

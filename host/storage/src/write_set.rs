@@ -1,6 +1,6 @@
 //! A typed builder for one atomic write.
 
-use raft_kv_topology::{ApplyState, ShardRecord, Slot, meta::ChangedRows};
+use raft_kv_topology::{ApplyState, ShardRecord, Slot, SlotRange, meta::ChangedRows};
 use raft_lite::{GroupId, ReplicaId};
 
 use super::{
@@ -86,6 +86,14 @@ impl WriteSet {
     /// Removes all of the plugin's keys in a slot.
     pub fn delete_rows(&mut self, slot: Slot) {
         self.delete_range(&keys::data_prefix(slot), &keys::data_end(slot));
+    }
+
+    /// Removes everything that is stored in some slots. Unlike a wipe, it is part of the atomic write.
+    pub fn clear_slots(&mut self, ranges: &[SlotRange]) {
+        for range in ranges.iter().filter(|range| range.start < range.end) {
+            let [low, high] = keys::range_bounds(*range);
+            self.delete_range(&low, &high);
+        }
     }
 
     /// Sets the apply state of a group's replica.

@@ -9,6 +9,7 @@
 //! - [`unowned`], [`MetaState::shards_seen_with`](meta::MetaState::shards_seen_with): slot
 //!   ownership.
 //! - [`RestoreStep`]: how an empty shard is filled from a backup.
+//! - [`ReplaceStep`]: how a shard with data is emptied for one.
 //! - [`LastKnown`], [`Generation`]: how indexes continue after writes may have been lost.
 //! - [`check_key`]: whether a command may run without its routing key.
 //! - [`check_caller`], [`check_protocol`]: whether it fits the plugin in other respects.
@@ -32,6 +33,7 @@ pub mod meta;
 mod ownership;
 mod plugin_fit;
 mod record;
+mod replace;
 mod replicas;
 mod restore;
 mod routing_key;
@@ -53,6 +55,7 @@ pub use record::{
     Allowance, ApplyState, Frozen, MergeId, Phase, PluginId, ReplicaState, ShardDescriptor,
     ShardRecord, first_replica, node_number,
 };
+pub use replace::{Clearing, ReplaceStep};
 pub use replicas::{Installed, Refounded, bars_founding, gets_back, install, refound};
 pub use restore::{BackupId, RestoreStep, RestoreTerms};
 pub use routing_key::check_key;

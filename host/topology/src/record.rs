@@ -100,6 +100,9 @@ pub struct ShardDescriptor {
     pub config: Bytes,
     /// The configuration that the previous plugin had last; a rollback restores it.
     pub previous_config: Bytes,
+    /// Whether its timers and messages wait for an operator after a restore. A split passes this on, and a merge
+    /// keeps it if either shard has it.
+    pub is_paused: bool,
 }
 
 /// A shard's resource limits for one command; 0 means the default.
@@ -155,6 +158,9 @@ pub enum Phase {
         /// It has all rows, and waits to be opened.
         is_sealed: bool,
     },
+    /// Its rows are about to be saved and replaced. It takes changes of its members and the orders that end
+    /// transactions, and nothing from clients.
+    Held,
 }
 
 /// The state in which a shard waits to be merged into another.
@@ -273,7 +279,10 @@ impl ShardDescriptor {
     pub fn check(&self, command: &Command, now_ms: u64) -> Result<(), Rejection> {
         if !self.owns(Slot(command.slot)) {
             Err(Rejection::SlotNotOwned)
-        } else if self.is_frozen() && !planted("frozen shard takes commands") {
+        } else if self.is_frozen()
+            && !self.ends_transaction_by(command)
+            && !planted("frozen shard takes commands")
+        {
             Err(Rejection::Frozen)
         } else if command.not_after_ms != 0 && now_ms > command.not_after_ms {
             Err(Rejection::Expired)

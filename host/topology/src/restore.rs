@@ -20,6 +20,7 @@
 //!   It can be late for other reasons, so nodes propose neither `Seal` nor `Open` while a forced one is under way.
 //! - `Begin` and `Abort` remove all mail rows. A mark that is newer than the backup would bury its messages.
 //! - The index that the plugin sees and the shard's time go on above the backup's.
+//! - A pause is in the record before the first row, so every leader that can see a restored timer knows of it.
 
 use bytes::Bytes;
 use raft_lite::{Command, Rejection};
@@ -68,6 +69,29 @@ pub struct RestoreTerms {
     pub time_ms: u64,
     /// The generation of the restored rows.
     pub generation: Generation,
+    /// Whether the restored timers and messages wait for [`ShardChange::Resume`](crate::ShardChange::Resume).
+    /// Requires feature level 6.
+    pub is_paused: bool,
+}
+
+impl RestoreTerms {
+    /// Lets an empty shard that runs the backup's plugin take its rows.
+    pub(crate) fn begin(
+        self,
+        backup: BackupId,
+        shard: &mut ShardDescriptor,
+        state: &mut ApplyState,
+    ) -> Phase {
+        shard.index_base = shard.index_base.max(self.shown_index);
+        shard.lineage.generation = shard.lineage.generation.max(self.generation);
+        state.time_ms = state.time_ms.max(self.time_ms);
+        shard.allowance.fresh_instances |= self.fresh_instances;
+        shard.is_paused |= self.is_paused;
+        // The plugin of the empty shard never ran on these rows: it is no target of a rollback.
+        (shard.previous, shard.previous_allowance, shard.previous_config) = Default::default();
+        shard.lineage.restored_from = None;
+        Phase::Restoring { backup, is_sealed: false }
+    }
 }
 
 impl BackupId {
@@ -93,9 +117,15 @@ impl BackupId {
 }
 
 impl ShardDescriptor {
-    /// Whether a backup is being restored into the shard.
+    /// Whether a restore has closed the shard. Only backups can read it then.
     #[inline]
     pub fn is_restoring(&self) -> bool {
+        self.takes_rows() || self.phase == Phase::Held
+    }
+
+    /// Whether it has no rows but those of the backup that is being restored.
+    #[inline]
+    pub fn takes_rows(&self) -> bool {
         matches!(self.phase, Phase::Restoring { .. })
     }
 
@@ -148,22 +178,17 @@ impl RestoreStep {
                 if shard.plugin != terms.plugin {
                     return Ok(Err(Refusal::OtherPlugin));
                 }
-                shard.index_base = shard.index_base.max(terms.shown_index);
-                shard.lineage.generation = shard.lineage.generation.max(terms.generation);
-                state.time_ms = state.time_ms.max(terms.time_ms);
-                shard.allowance.fresh_instances |= terms.fresh_instances;
-                // The plugin of the empty shard never ran on these rows: it is no target of a rollback.
-                (shard.previous, shard.previous_allowance, shard.previous_config) =
-                    Default::default();
-                shard.lineage.restored_from = None;
-                restoring(false)
+                terms.begin(backup, shard, state)
             }
             RestoreStep::Seal if shard.phase == restoring(false) => {
                 shard.lineage.restored_from = Some(backup);
                 restoring(true)
             }
             RestoreStep::Open if shard.phase == restoring(true) => Phase::Serving,
-            RestoreStep::Abort if shard.phase == restoring(false) => Phase::Serving,
+            RestoreStep::Abort if shard.phase == restoring(false) => {
+                shard.is_paused = false;
+                Phase::Serving
+            }
             _ => return Ok(Err(Refusal::Busy)),
         };
         Ok(Ok(()))

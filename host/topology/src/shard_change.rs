@@ -28,6 +28,7 @@ use crate::{
         Allowance, ApplyState, Frozen, MergeId, Phase, PluginId, ShardDescriptor, ShardRecord,
         first_replica,
     },
+    replace::ReplaceStep,
     restore::{BackupId, RestoreStep},
     slots::{SlotRange, normalized, without},
 };
@@ -117,6 +118,10 @@ pub enum ShardChange {
     },
     /// A step of filling the shard from a backup.
     Restore { backup: BackupId, step: RestoreStep },
+    /// A step of emptying it for a backup. Requires feature level 6.
+    Replace(ReplaceStep),
+    /// Ends its pause. Requires feature level 6.
+    Resume,
 }
 
 /// The target of a shard's rollback.
@@ -355,8 +360,25 @@ impl ShardChange {
                     return Ok(Err(refusal));
                 }
             }
+            ShardChange::Replace(step) => {
+                if let Err(refusal) = step.take(&mut after, &mut state) {
+                    return Ok(Err(refusal));
+                }
+            }
+            // All replicas of a merge's target have to find the same source.
+            ShardChange::Resume if !record.may_change() => return Ok(Err(Refusal::Busy)),
+            ShardChange::Resume => after.is_paused = false,
         }
         Ok(Ok(Changed { record: record.with_shard(after), state, child, absorbed, lost }))
+    }
+
+    /// The plugin whose module a replica needs for the change.
+    pub fn plugin(&self) -> Option<PluginId> {
+        match self {
+            ShardChange::Activate { plugin, .. } => Some(*plugin),
+            ShardChange::Replace(ReplaceStep::Clear(clearing)) => Some(clearing.terms.plugin),
+            _ => None,
+        }
     }
 }
 
@@ -477,6 +499,7 @@ fn child_of(
         keyspace: parent.keyspace,
         config: parent.config.clone(),
         previous_config: parent.previous_config.clone(),
+        is_paused: parent.is_paused,
         ..ShardDescriptor::default()
     };
     Ok(child.into_record(replica))
@@ -518,6 +541,7 @@ fn take_in(
     target.last_group = target.last_group.max(source.last_group).max(source.group);
     target.allowance.fresh_instances |= source.allowance.fresh_instances;
     target.lineage = target.lineage.merged_with(source.lineage);
+    target.is_paused |= source.is_paused;
     target.absorbed.push(source.group);
     let surplus = target.absorbed.len().saturating_sub(ABSORBED_KEPT);
     target.absorbed.drain(..surplus);

@@ -60,6 +60,7 @@ pub(crate) fn record(record: &ShardDescriptor) -> String {
         Phase::Closed { .. } => "closed".to_owned(),
         Phase::Retired => "retired".to_owned(),
         Phase::Restoring { .. } => "being restored".to_owned(),
+        Phase::Held => "held".to_owned(),
     };
     let mut shown = format!("shard {group} at epoch {epoch}: {} {phase}", slots.join(","));
     if !absorbed.is_empty() {

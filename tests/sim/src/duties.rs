@@ -91,7 +91,7 @@ impl Sim {
         for record in self.nodes[&id].machine.records() {
             let group = record.group;
             match record.phase {
-                Phase::Serving | Phase::Retired | Phase::Restoring { .. } => continue,
+                Phase::Serving | Phase::Retired | Phase::Restoring { .. } | Phase::Held => continue,
                 _ if !self.nodes[&id].leads_settled(group) => continue,
                 Phase::Prepared { merge } if copy.is_over(merge) => {
                     self.order(None, id, &record, &ShardChange::Cancel { merge, source: group });

@@ -136,6 +136,8 @@ impl Summary {
             ShardChange::Prepare { .. }
             | ShardChange::Freeze { .. }
             | ShardChange::Restore { .. }
+            | ShardChange::Replace(_)
+            | ShardChange::Resume
             | ShardChange::Unfreeze { .. } => return,
         };
         *count += 1;

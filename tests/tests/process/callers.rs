@@ -72,7 +72,7 @@ async fn no_admin_call_is_begun_after_its_deadline() {
         ListPlugins ActivatePlugin RollBackPlugin DeletePlugin Operation CancelOperation \
         TransferLeader SetShardTime SetBalancer HoldLevel RaiseLevel LogLevel SetLogLevel \
         ReadShard DownloadPlugin RestoreShard RestoreRows TryRollBackPlugin PreviewActivation \
-        PreviewRollback";
+        PreviewRollback ReplaceKeyspace ResumeKeyspace";
     // The first field is "late": a valid request to create a shard.
     let message = "\0\0\0\0\x06\x0a\x04late";
     for method in methods.split_whitespace() {

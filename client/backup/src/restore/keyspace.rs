@@ -34,7 +34,7 @@ impl<'a> Restore<'a> {
         }
         let admin = client.admin();
         let cluster = persist(options, || admin.cluster_for(DEFAULT_KEYSPACE)).await?;
-        check_level(manifest, level_of(&cluster))?;
+        check_level(manifest, level_of(&cluster), options)?;
         upload_modules(&admin, folder, manifest, options).await?;
         let is_own = cluster.cluster_id == manifest.cluster_id && name == manifest.keyspace.name;
         let group =

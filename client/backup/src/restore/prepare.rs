@@ -15,6 +15,7 @@ use super::{Restore, keyspace::upload_modules, send_steps};
 use crate::{
     error::{Error, Result},
     manifest::{Checksum, Manifest, Module, Part},
+    options::Options,
     patience::{Patience, persist},
     scope::program_for,
     walk::{slots_of, survey},
@@ -22,12 +23,12 @@ use crate::{
 
 /// Each round halves the shards that need it, at most 14 times, or activates, or begins. Many more
 /// rounds mean that something else keeps changing the shards.
-const MAX_ROUNDS: u32 = 64;
+pub(super) const MAX_ROUNDS: u32 = 64;
 
 /// A plugin, with its limits and its configuration.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Setup<'a> {
-    sha256: &'a str,
+    pub sha256: &'a str,
     pub fuel: u64,
     pub memory_bytes: u64,
     pub config: &'a [u8],
@@ -59,20 +60,41 @@ impl<'a> Setup<'a> {
     }
 }
 
-pub(super) fn check_level(manifest: &Manifest, level: FeatureLevel) -> Result<()> {
-    let needed = FeatureLevel::from_wire(manifest.feature_level);
+pub(super) fn check_level(
+    manifest: &Manifest,
+    level: FeatureLevel,
+    options: &Options,
+) -> Result<()> {
+    let (subject, needed) = match options.is_paused && level < FeatureLevel::DEFAULTS {
+        true => ("a restore in place, or a paused one,", FeatureLevel::DEFAULTS),
+        false => ("a restore of this backup", FeatureLevel::from_wire(manifest.feature_level)),
+    };
     if level >= needed {
         return Ok(());
     }
     Err(Error::Refused(format!(
-        "a restore of this backup requires feature level {needed}, and the cluster is at level \
-         {level}: upgrade its nodes, and run `raft-kv-client cluster raise-level`"
+        "{subject} requires feature level {needed}, and the cluster is at level {level}: upgrade \
+         its nodes, and run `raft-kv-client cluster raise-level`"
     )))
+}
+
+/// The highest index and time of a backup. Every shard resumes from them, since it may later absorb any other.
+pub(super) fn end_of(manifest: &Manifest) -> (u64, u64) {
+    let all = || manifest.parts.iter();
+    let shown = all().map(|part| part.index_base.saturating_add(part.applied_index));
+    (shown.max().unwrap_or(0), all().map(|part| part.time_unix_ms).max().unwrap_or(0))
+}
+
+pub(super) fn not_at_rest() -> Error {
+    let message =
+        "the keyspace's shards keep changing: run the restore again when they are at rest";
+    Error::Refused(message.to_owned())
 }
 
 impl Restore<'_> {
     /// The shards, once each is being restored or was filled and opened by an earlier run.
     pub(super) async fn prepare(&self) -> Result<Vec<ShardPosition>> {
+        self.check_same_kind().await?;
         let (mut patience, mut rounds) = (Patience::new(self.options), 0);
         while rounds < MAX_ROUNDS {
             let shards = survey(&self.scope.admin, self.manifest.slots, self.options).await?;
@@ -94,9 +116,34 @@ impl Restore<'_> {
                 Err(error) => patience.after_conflict(error).await?,
             }
         }
-        let message =
-            "the keyspace's shards keep changing: run the restore again when they are at rest";
-        Err(Error::Refused(message.to_owned()))
+        Err(not_at_rest())
+    }
+
+    /// Refuses to go on with a restore in place, or to promise a pause that an earlier run has not set.
+    async fn check_same_kind(&self) -> Result<()> {
+        if self.scope.shards().all(|shard| shard.state != "frozen") {
+            return Ok(());
+        }
+        let view = self.scope.view(self.options).await?;
+        let advice = if view.replacing {
+            "run it again with --replace"
+        } else if self.options.is_paused && !view.paused && self.has_begun().await? {
+            "run that command again"
+        } else {
+            return Ok(());
+        };
+        let name = &self.scope.keyspace.name;
+        Err(Error::Refused(format!(
+            "another kind of restore into keyspace {name} is unfinished: {advice}, or end it with \
+             `{} restore --abort`",
+            program_for(name)
+        )))
+    }
+
+    /// Whether a shard takes the rows of a backup.
+    pub(super) async fn has_begun(&self) -> Result<bool> {
+        let shards = survey(&self.scope.admin, self.scope.slots, self.options).await?;
+        Ok(shards.iter().any(|shard| shard.restoring.is_some()))
     }
 
     /// The shards that serve, and that this restore has not filled. Without a sealed shard, a record that
@@ -114,7 +161,7 @@ impl Restore<'_> {
 
     pub(super) fn check_restorable(&self, shards: &[ShardPosition]) -> Result<()> {
         let level = shards.iter().map(|shard| shard.feature_level).max().unwrap_or(0);
-        check_level(self.manifest, FeatureLevel::from_wire(level))?;
+        check_level(self.manifest, FeatureLevel::from_wire(level), self.options)?;
         match shards.iter().filter_map(|shard| shard.restoring).find(|id| *id != self.manifest.id.0)
         {
             None => Ok(()),
@@ -153,7 +200,7 @@ impl Restore<'_> {
         Error::Refused(format!(
             "shard {shard} has data, and a restore requires an empty cluster or keyspace: name a \
              new one with `--keyspace NAME`, or see with `{} backup compare` whether keyspace \
-             {name} holds the backup already",
+             {name} holds the backup already; to save its data and restore over it, add --replace",
             program_for(name)
         ))
     }
@@ -207,28 +254,26 @@ impl Restore<'_> {
     }
 
     /// The parts of the backup that have slots of a shard.
-    fn parts_in(&self, shard: &ShardPosition) -> Vec<&Part> {
+    pub(super) fn parts_in(&self, shard: &ShardPosition) -> Vec<&Part> {
         let parts = self.manifest.parts.iter();
         parts.filter(|part| slots_of(shard).any(|slot| part.holds(slot))).collect()
     }
 
-    /// Every shard resumes from the backup's highest index and time, since it may later absorb any
-    /// other.
     fn begin(&self, shard: &ShardPosition, parts: &[&Part]) -> RestoreShardRequest {
-        let all = || self.manifest.parts.iter();
-        let shown = all().map(|part| part.index_base.saturating_add(part.applied_index));
+        let (shown_index, time_unix_ms) = end_of(self.manifest);
         self.protect(message!(RestoreShardRequest {
             group: shard.group,
             backup: self.manifest.id.0,
             step: Step::Begin.into(),
             plugin_sha256: parts[0].plugin.clone(),
             fresh_instances: parts.iter().any(|part| part.fresh_instances),
-            shown_index: shown.max().unwrap_or(0),
-            time_unix_ms: all().map(|part| part.time_unix_ms).max().unwrap_or(0),
+            shown_index,
+            time_unix_ms,
+            paused: self.options.is_paused,
         }))
     }
 
-    async fn split(&self, mixed: Vec<String>) -> Result<()> {
+    pub(super) async fn split(&self, mixed: Vec<String>) -> Result<()> {
         // Names of shards are unique among all keyspaces.
         let all = persist(self.options, || self.scope.admin.cluster()).await?.shards;
         let taken: BTreeSet<&str> = all.iter().map(|shard| shard.shard_id.as_str()).collect();

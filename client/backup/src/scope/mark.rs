@@ -27,7 +27,7 @@ impl Scope {
         Ok(view.closed_for_restore == Some(true))
     }
 
-    async fn view(&self, options: &Options) -> Result<ClusterKeyspace> {
+    pub(crate) async fn view(&self, options: &Options) -> Result<ClusterKeyspace> {
         persist(options, || self.admin.keyspace(&self.keyspace.name)).await
     }
 

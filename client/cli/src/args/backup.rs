@@ -100,9 +100,18 @@ pub struct Restore {
     /// it was taken of.
     #[arg(required_unless_present = "abort")]
     pub dir: Option<PathBuf>,
-    /// End an unfinished restore instead: remove its data and open the empty keyspace.
+    /// End an unfinished restore instead: remove its data and open the empty keyspace, or after --replace open it unchanged.
     #[arg(long, conflicts_with = "dir")]
     pub abort: bool,
+    /// Restore over the keyspace's data, which is saved first. The keyspace is paused until `keyspace resume`.
+    #[arg(long, conflicts_with_all = ["abort", "users", "only_users"])]
+    pub replace: bool,
+    /// Save the replaced data in this new folder, or `s3://BUCKET/PREFIX` (default: ./KEYSPACE.replaced-TIME).
+    #[arg(long, value_name = "DIR", requires = "replace")]
+    pub save_to: Option<PathBuf>,
+    /// Encrypt the saved data to the public keys of age in this file (default: those of --identity, if the backup is encrypted).
+    #[arg(long, value_name = "FILE", requires = "replace")]
+    pub recipients: Option<PathBuf>,
     /// Restore the newest backup of one moment below the folder from before this time: 2026-05-04T09:30:00Z, 2h (ago), or now.
     #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "abort")]
     pub before: Option<SystemTime>,

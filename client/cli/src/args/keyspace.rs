@@ -34,6 +34,11 @@ pub enum KeyspaceCommand {
         #[command(flatten)]
         quotas: Quotas,
     },
+    /// Let a restored keyspace run its timers, workflows, messages and outside calls again.
+    Resume {
+        /// The keyspace's name.
+        name: String,
+    },
     /// Show or set the zone that a keyspace prefers for its leaders.
     LeaderZone {
         /// The keyspace's name.

@@ -1,6 +1,7 @@
 //! Commands that back up and restore.
 
 mod list;
+mod replace;
 mod schedule;
 mod users;
 
@@ -148,6 +149,10 @@ pub async fn restore(remote: &Remote, printer: &mut Printer, restore: Restore) -
     let options = accessing(remote, &restore.access, &restore.rate)?
         .allow_open(restore.allow_open)
         .keep_access(restore.keep_access);
+    let options = match &restore.recipients {
+        Some(file) => options.recipients(Recipients::read(file)?),
+        None => options,
+    };
     let Some(dir) = restore.dir.filter(|_| !restore.abort) else {
         return abort_restore(remote, printer, &client, &options).await;
     };
@@ -157,6 +162,10 @@ pub async fn restore(remote: &Remote, printer: &mut Printer, restore: Restore) -
         None => backup::describe(&dir, &options).await?,
     };
     let dir = found.path.clone();
+    if restore.replace {
+        let replaced = replace::replace(remote, &client, &found, restore.save_to, &options).await?;
+        return print_backups(printer, vec![replaced]);
+    }
     warn_of_variable(remote, printer, &found);
     if restore.users || restore.only_users {
         return users::restore_with_users(remote, printer, &dir, !restore.only_users, &options)
@@ -190,6 +199,7 @@ async fn abort_restore(
     client: &RaftKVClient,
     options: &Options,
 ) -> Result {
+    let was_in_place = replace::is_unfinished(client).await;
     let shards = backup::abort_restore(client, options).await?;
     let mut elsewhere = BTreeSet::new();
     // `restore DIR` takes its keyspace from the backup, which an abort does not have.
@@ -200,6 +210,9 @@ async fn abort_restore(
         elsewhere.extend(frozen.filter(|name| *name != own));
     }
     let text = match shards {
+        _ if was_in_place => {
+            "the restore is aborted, and the keyspace serves unchanged\n".to_owned()
+        }
         0 if elsewhere.is_empty() => "no restore is under way\n".to_owned(),
         0 => format!(
             "no restore is under way in this keyspace; shards are frozen in {}: add --keyspace \
@@ -213,16 +226,19 @@ async fn abort_restore(
 
 /// The variable does not choose where a backup goes.
 fn warn_of_variable(remote: &Remote, printer: &Printer, found: &Listed) {
-    if remote.keyspace.is_none()
-        && let Ok(named) = std::env::var("RAFT_KV_KEYSPACE")
-        && let (false, [keyspace]) = (found.is_set, &found.keyspaces[..])
-        && !named.is_empty()
-        && named != *keyspace
-    {
+    if let Some((named, keyspace)) = ignored_variable(remote, found) {
         printer.warn(&format!(
             "this uses the backup's keyspace {keyspace}, not RAFT_KV_KEYSPACE: for {named}, add --keyspace"
         ));
     }
+}
+
+/// The keyspace in RAFT_KV_KEYSPACE and that of a backup, if they differ and no option names one.
+fn ignored_variable<'a>(remote: &Remote, found: &'a Listed) -> Option<(String, &'a str)> {
+    let (false, [keyspace]) = (found.is_set, &found.keyspaces[..]) else { return None };
+    let named = std::env::var("RAFT_KV_KEYSPACE").ok()?;
+    let is_ignored = remote.keyspace.is_none() && !named.is_empty() && named != *keyspace;
+    is_ignored.then_some((named, keyspace.as_str()))
 }
 
 fn takes_all_in(remote: &Remote, found: &Listed) -> bool {

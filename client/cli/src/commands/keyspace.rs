@@ -44,6 +44,7 @@ pub async fn keyspace(remote: &Remote, printer: &mut Printer, command: KeyspaceC
             print_end_with_undo(printer, ended, &name)
         }
         KeyspaceCommand::Quota { name, quotas } => set_quota(remote, printer, &name, quotas).await,
+        KeyspaceCommand::Resume { name } => resume(remote, printer, &name).await,
         KeyspaceCommand::LeaderZone { name, zone, clear } => {
             leader_zone(remote, printer, &name, zone, clear).await
         }
@@ -67,6 +68,18 @@ pub async fn keyspace(remote: &Remote, printer: &mut Printer, command: KeyspaceC
             configure(remote, printer, &name, config).await
         }
     }
+}
+
+async fn resume(remote: &Remote, printer: &mut Printer, name: &str) -> Result {
+    let was_paused = remote.admin().await?.resume_keyspace(name).await?;
+    let text = match was_paused {
+        true => format!(
+            "keyspace {name} runs its timers, workflows, messages and outside calls again\n\
+             calls that were made after the backup may repeat, with their old idempotency keys\n"
+        ),
+        false => format!("keyspace {name} is not paused\n"),
+    };
+    printer.print(&text, [serde_json::json!({"keyspace": name, "was_paused": was_paused})])
 }
 
 fn print_grants(printer: &mut Printer, name: &str, grants: &Grants) -> Result {

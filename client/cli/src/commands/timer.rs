@@ -40,6 +40,9 @@ pub async fn timer(remote: &Remote, printer: &mut Printer, command: TimerCommand
         }
         count += page.timers.len();
         if page.cursor.is_empty() {
+            if !page.paused.is_empty() {
+                printer.warn(&page.paused);
+            }
             break;
         }
         request.cursor = page.cursor;

@@ -104,11 +104,11 @@ async fn report_holds(printer: &Printer, objects: &Objects, id: &Run) -> Infalli
     let mut reported = None;
     loop {
         if let Ok(run) = objects.run(&id.key, &id.name).await {
-            let cause = cause_of_hold(&run);
-            if let Some(cause) = cause.as_ref().filter(|_| cause != reported) {
-                printer.warn(&held_warning(cause));
+            let warning = why_stopped(&run);
+            if let Some(new) = warning.as_ref().filter(|_| warning != reported) {
+                printer.warn(new);
             }
-            reported = cause;
+            reported = warning;
         }
         sleep(LOOK_EVERY).await;
     }
@@ -189,12 +189,13 @@ async fn list_runs(
     mut left: u64,
 ) -> Result {
     let header = ["TYPE", "KEY", "NAME", "WORKFLOW", "STATUS", "STARTED", "ERROR"];
-    let mut rows = vec![header.map(String::from)];
+    let (mut rows, mut notice) = (vec![header.map(String::from)], None);
     while left > 0 {
         request.limit = left.min(PAGE_RUNS as u64) as u32;
         let page = objects.runs(request.clone()).await?;
         left = if page.cursor.is_empty() { 0 } else { left.saturating_sub(page.runs.len() as u64) };
         request.cursor = page.cursor;
+        notice = notice.or_else(|| page.runs.iter().find_map(pause_notice));
         for run in page.runs {
             match printer.output {
                 Output::Text => rows.push(as_row(run)),
@@ -206,6 +207,9 @@ async fn list_runs(
             rows.truncate(1);
         }
     }
+    if let Some(notice) = notice {
+        printer.warn(&notice);
+    }
     Ok(())
 }
 
@@ -215,8 +219,17 @@ fn cause_of_hold(run: &WorkflowRun) -> Option<String> {
     all["error"]["message"].as_str().filter(|_| is_held).map(str::to_owned)
 }
 
-fn held_warning(cause: &str) -> String {
-    format!("the run is held until its cause is fixed (see `workflow retry`): {cause}")
+/// Why a run of a paused keyspace waits, and how to end that.
+fn pause_notice(run: &WorkflowRun) -> Option<String> {
+    serde_json::from_str::<Value>(&run.json).ok()?["paused"].as_str().map(str::to_owned)
+}
+
+/// The warning for a run that does not go on by itself.
+fn why_stopped(run: &WorkflowRun) -> Option<String> {
+    pause_notice(run).or_else(|| {
+        let cause = cause_of_hold(run)?;
+        Some(format!("the run is held until its cause is fixed (see `workflow retry`): {cause}"))
+    })
 }
 
 /// Why a run does not get on, and which steps are left out.
@@ -233,7 +246,7 @@ fn warnings(run: &WorkflowRun) -> Vec<String> {
             ))
         })
     };
-    let trouble = cause_of_hold(run).map(|cause| held_warning(&cause)).or_else(failing);
+    let trouble = why_stopped(run).or_else(failing);
     let shown = steps.len() as u64;
     let part = all["step_count"].as_u64().filter(|count| *count > shown).map(|count| {
         format!(

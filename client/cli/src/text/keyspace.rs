@@ -84,7 +84,8 @@ fn state(keyspace: &ClusterKeyspace) -> String {
         "serving" if unavailable > 0 || !keyspace.unowned_slots.is_empty() => "partly unavailable",
         state => state,
     };
-    format!("{state}{}", if keyspace.full { ", full" } else { "" })
+    let paused = if keyspace.paused { ", paused" } else { "" };
+    format!("{state}{paused}{}", if keyspace.full { ", full" } else { "" })
 }
 
 /// Whether output about these shards names keyspaces: it does unless all are in `default`.

@@ -281,10 +281,7 @@ impl Machine {
     pub(super) fn lacks_for_change(&self, group: GroupId, entry: &Entry) -> Option<String> {
         // A change for another epoch has no effect, so it needs no plugin.
         self.shard(group).filter(|shard| shard.record.epoch.0 == entry.epoch)?;
-        let Ok(ShardChange::Activate { plugin, .. }) = ShardChange::decode(&entry.structural)
-        else {
-            return None;
-        };
+        let plugin = ShardChange::decode(&entry.structural).ok()?.plugin()?;
         match self.plugins.prepare(&plugin, None) {
             Readiness::Ready => None,
             Readiness::UnderWay => Some(format!("plugin {} is compiled", ModuleHash(plugin))),

@@ -24,6 +24,7 @@ use super::{
     environment_of,
     sessions::{Admission, BatchRows, MAX_ENTRY_BYTES},
     steps::{Step, StepKind},
+    wakes::is_scheduled_wake,
 };
 
 /// Entries between two periodic session sweeps, each of one slot.
@@ -58,8 +59,13 @@ impl Batch {
 
     fn admit_order(&mut self, record: &ShardRecord, command: &Command, now_ms: u64) {
         let kind = record.check(command, now_ms).and_then(|()| match command.protocol {
-            MAIL_PROTOCOL => mail::Order::of_command(command, record.keyspace.id)
-                .map(|(order, measures)| StepKind::Mail { order: Box::new(order), measures }),
+            MAIL_PROTOCOL => match mail::Order::of_command(command, record.keyspace.id)? {
+                // Only an operator mends letters. All other orders are a courier's.
+                (order, _) if record.is_paused && !matches!(order, mail::Order::Mend(_)) => {
+                    Err(Rejection::Frozen)
+                }
+                (order, measures) => Ok(StepKind::Mail { order: Box::new(order), measures }),
+            },
             _ => transaction::Order::of_command(command, record.keyspace.id)
                 .map(|order| StepKind::Transaction(Box::new(order))),
         });
@@ -166,6 +172,7 @@ impl Machine {
         batch.sessions.begin_entry();
         let (mut is_full, mut met_lock, has_locks) = (false, false, !shard.locks.is_empty());
         let plugin = shard.module().map(Needs::of).unwrap_or_default();
+        let holds_timers = shard.holds_timers();
         let (first, mut calls) = (batch.admissions.len(), batch.calls.len());
         for command in &entry.commands {
             if matches!(command.protocol, MAIL_PROTOCOL | TRANSACTION_PROTOCOL) {
@@ -177,6 +184,9 @@ impl Machine {
                 // Once the entry is full, all later commands are rejected too, to preserve order.
                 _ if is_full => Admission::Rejected(Rejection::EntryFull),
                 Err(rejection) => Admission::Rejected(rejection),
+                Ok(()) if holds_timers && is_scheduled_wake(command) => {
+                    Admission::Rejected(Rejection::Frozen)
+                }
                 Ok(())
                     if has_locks && (met_lock || shard.locks.of(Slot(command.slot)).is_some()) =>
                 {
@@ -265,6 +275,6 @@ pub(super) fn call(
         key: command.key.clone(),
         caller: caller_in(command),
         is_wake: command.protocol == WAKE_PROTOCOL,
-        may_take_turn: command.protocol == FIRST_TURN_PROTOCOL,
+        may_take_turn: command.protocol == FIRST_TURN_PROTOCOL && !record.is_paused,
     }
 }

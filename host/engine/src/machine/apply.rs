@@ -59,7 +59,7 @@ impl Machine {
                     self.apply_meta(shard, group, &mut writes, outcomes)?
                 }
                 None => {
-                    let part = match shard.record.is_restoring() {
+                    let part = match shard.record.takes_rows() {
                         true => apply_rows(&self.storage, shard, group, &mut writes, outcomes)?,
                         false => self.apply_group(shard, group, &mut writes, outcomes)?,
                     };
@@ -270,6 +270,8 @@ pub(super) struct Progress {
     pub(super) events: Events,
     /// A switch's `migrate` wrote a row of the plugin.
     pub(super) has_migrated: bool,
+    /// Everything in the shard's slots was removed.
+    pub(super) is_cleared: bool,
     /// The slots in which commands put or deleted a row of the plugin.
     pub(super) written: Vec<Slot>,
     pub(super) wakes: Option<Box<WakeChanges>>,
@@ -294,6 +296,7 @@ impl Progress {
             hashes: Vec::new(),
             events: Events::default(),
             has_migrated: false,
+            is_cleared: false,
             written: Vec::new(),
             wakes: None,
             letters: None,

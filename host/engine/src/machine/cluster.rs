@@ -8,8 +8,8 @@ use prost::Message;
 use raft_kv_sandbox::FailureKind;
 use raft_kv_storage::{ApplyState, ReadView, ShardDescriptor, ShardRecord, WriteSet};
 use raft_kv_topology::{
-    Changed, Refounded, Refusal, RestoreStep, ShardChange, Surroundings, bars_founding, refound,
-    transaction::SWITCH_MEETS_LOCKS,
+    Changed, Refounded, Refusal, ReplaceStep, RestoreStep, ShardChange, Surroundings,
+    bars_founding, refound, transaction::SWITCH_MEETS_LOCKS,
 };
 use raft_lite::{
     ApplyError, CommandFailure, CommandOutcome, Effects, Entry, Epoch, GroupEntries, GroupId,
@@ -18,7 +18,7 @@ use raft_lite::{
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    Machine, OpenError, Shard,
+    Machine, OpenError, Shard, ShardPlugin,
     activation::Switched,
     admission::membership_change,
     apply::{Progress, change_members, host_failure, in_service, is_membership},
@@ -56,7 +56,7 @@ impl Machine {
         let group = shard.record.group;
         let state = advanced(&shard, shard.applied(), entry);
         let record = in_service(&shard.record);
-        let (mut switch, mut arms_wakes, mut locks) = (None, false, None);
+        let (mut switch, mut arms_wakes, mut locks, mut clears) = (None, false, None, false);
         let (outcome, changed) = if !shard.record.is_current(Epoch(entry.epoch)) {
             (CommandOutcome::Rejected(Rejection::StaleEpoch), None)
         } else {
@@ -99,6 +99,7 @@ impl Machine {
                         locks = Some(shard.locks.remove_all(writes));
                     }
                     arms_wakes = wakes::are_armed_by(&change, before);
+                    clears = matches!(change, ShardChange::Replace(ReplaceStep::Clear(_)));
                     let answer = changed.record.encode().into();
                     (CommandOutcome::Applied(answer), Some(changed))
                 }
@@ -113,6 +114,9 @@ impl Machine {
         if let Some(changed) = changed {
             self.take_over(&mut progress, changed, writes)
                 .map_err(|error| host_failure(group, &*error))?;
+        }
+        if clears {
+            self.clear(&mut progress, writes).map_err(|error| host_failure(group, &*error))?;
         }
         if let Some(Switched { plugin, hash, has_migrated }) = switch {
             progress.has_migrated = has_migrated;
@@ -131,6 +135,16 @@ impl Machine {
             writes.put_record(record);
         }
         Ok(progress)
+    }
+
+    /// Empties a shard's slots, and gives it the plugin of its new record.
+    fn clear(&self, progress: &mut Progress, writes: &mut WriteSet) -> Result<(), AnyError> {
+        let record = progress.record.as_deref().unwrap_or(&progress.shard.record);
+        let module = self.plugins.module(&record.plugin)?;
+        writes.clear_slots(&record.slots);
+        progress.plugin = Some(ShardPlugin::new(&self.plugins, module, record.allowance));
+        progress.is_cleared = true;
+        Ok(())
     }
 
     /// Records the effects of an accepted change on this shard and on others.
@@ -238,11 +252,14 @@ impl Machine {
             effects.epochs.insert(group, record.epoch);
         }
         let moves_slots = record.slots != shard.record.slots;
-        let mut after = if moves_slots {
+        let mut after = if moves_slots || progress.is_cleared {
             shard.with_slots(*record, &self.storage)?
         } else {
             shard.with_record(*record)
         };
+        if progress.is_cleared {
+            after.note_empty();
+        }
         if plugin.is_some() {
             after.plugin = plugin;
         } else if let Some(kept) = &mut after.plugin {

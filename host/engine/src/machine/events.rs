@@ -55,7 +55,7 @@ fn head_of(shard: &ShardDescriptor, applied: Index) -> Option<Position> {
     let last = match shard.phase {
         // Its log may grow, but the merge's target continues from the freeze.
         Phase::Frozen(frozen) => frozen.index,
-        Phase::Serving | Phase::Prepared { .. } | Phase::Closed { .. } => applied,
+        Phase::Serving | Phase::Prepared { .. } | Phase::Closed { .. } | Phase::Held => applied,
         Phase::Creating { .. } | Phase::Restoring { .. } | Phase::Retired => return None,
     };
     Some(Position::before_entry(shard.shown_index(last).saturating_add(1)))

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use raft_kv_storage::ShardRecord;
-use raft_kv_topology::{RestoreStep, ShardChange};
+use raft_kv_topology::{ReplaceStep, RestoreStep, ShardChange};
 use raft_lite::{
     ApplyError, Effects, Entry, EntryKind, GroupEntries, GroupId, Index, LogStore, ReplicaId,
     Startup, decide_startup,
@@ -96,6 +96,8 @@ fn involves_others(entry: &Entry) -> bool {
                 | ShardChange::Cancel { .. }
                 | ShardChange::Close { .. }
                 | ShardChange::Unfreeze { .. }
+                | ShardChange::Replace(ReplaceStep::Hold | ReplaceStep::Release)
+                | ShardChange::Resume
                 | ShardChange::Restore { step: RestoreStep::Open, .. })
         )
 }

@@ -61,8 +61,10 @@ impl ShardReader {
         let ShardPlugin { module, limits, meter, .. } = plugin.ok_or(gone)?;
         let (key, caller) = (Some(Bytes::new()), Some(Bytes::new()));
         let query = Query { slot, request: letter.payload.clone(), key, caller };
-        let (run, residents) =
-            ([&slot.0.to_be_bytes(), &*query.request].concat(), &self.machine.residents);
+        // After a restore, an instance may be ahead of its run's journal.
+        let generation = self.shard.record.lineage.generation.0.to_be_bytes();
+        let run = [&generation[..], &slot.0.to_be_bytes()[..], &query.request[..]].concat();
+        let residents = &self.machine.residents;
         let storage = Box::new(OverlayStorage(Overlay::new(self.view.clone())));
         let mut turn = Turn::new(
             (module, *limits),

@@ -11,10 +11,11 @@ use bytes::Bytes;
 use raft_kv_common::clock::thread_cpu_time;
 use raft_kv_sandbox::{Call, FailureKind, PluginModule, PluginResult};
 use raft_kv_storage::{Overlay, ReadView, ShardDescriptor, Slot, StorageError, WriteSet};
-use raft_kv_topology::{RestoreStep, ShardChange};
+use raft_kv_topology::{RestoreStep, ShardChange, WAKE_PROTOCOL};
+use raft_lite::Command;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{Machine, Shard, Tally, activation::slots_with_data, apply::Progress};
+use super::{Machine, Shard, Tally, activation::slots_with_data, apply::Progress, shipped_name};
 
 pub use times::{Wake, WakeTimes};
 
@@ -196,6 +197,12 @@ pub(super) fn are_armed_by(change: &ShardChange, before: &ShardDescriptor) -> bo
     }
 }
 
+/// Whether a command is a wake that a leader proposes when it is due. The other payloads are an operator's request
+/// (`sdk/src/timers/protocol.rs`) and the steps of a rollback.
+pub(super) fn is_scheduled_wake(command: &Command) -> bool {
+    command.protocol == WAKE_PROTOCOL && matches!(command.payload[..], [] | [1 | 3 | 4])
+}
+
 impl Machine {
     /// Makes a wake due in each slot with data or a lock, if the module after this change takes wakes.
     pub(super) fn arm_wakes(
@@ -228,6 +235,15 @@ impl Shard {
     /// Whether its plugin sets timers.
     pub fn takes_wakes(&self) -> bool {
         self.module().is_some_and(|module| module.info().takes_wakes)
+    }
+
+    /// Whether a pause keeps its wakes from running. Those of the stores and of the shipped plugins go on: they end
+    /// TTLs and leases, without which clients would get wrong answers.
+    #[inline]
+    pub fn holds_timers(&self) -> bool {
+        self.record.is_paused
+            && shipped_name(&self.record.plugin).is_none()
+            && self.module().is_none_or(|module| module.declared().protocol.is_none())
     }
 
     /// The wake times of its slots.

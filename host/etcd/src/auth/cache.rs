@@ -1,7 +1,10 @@
 //! A node's copy of one keyspace's users and roles. Nothing polls: it is loaded when a request shows that it may be outdated.
 
 use std::{
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
 
@@ -30,6 +33,8 @@ pub(crate) struct Cache {
     /// When the last successful load began. Stale loads have their own queue, since they need no leader.
     linearizable_load: Mutex<Option<Instant>>,
     stale_load: Mutex<Option<Instant>>,
+    /// The newest generation of the shard in which the copy's number is known to stand for its users.
+    generation: AtomicU64,
     pub(super) passwords: Passwords,
 }
 
@@ -61,6 +66,24 @@ impl Store {
             }
             Ok(())
         })
+    }
+
+    /// Replaces a copy from before a restore in place: a backup of another keyspace may have other users under the
+    /// same number, which the plugin would not refuse.
+    pub async fn forget_replaced_policy(&self) -> Result<(), Status> {
+        let cache = &self.tenant.auth;
+        if cache.generation.load(Relaxed) >= self.route.generation {
+            return Ok(());
+        }
+        if cache.policy().is_enabled() {
+            let loaded = Box::pin(self.load_policy(0, Consistency::Linearizable)).await?;
+            let mut policy = cache.policy.write();
+            if loaded.access == policy.access {
+                *policy = Arc::new(loaded);
+            }
+        }
+        cache.generation.fetch_max(self.route.generation, Relaxed);
+        Ok(())
     }
 
     /// Replaces a copy that the plugin has refused, if possible without a leader.

@@ -88,6 +88,7 @@ impl Store {
             _ if is_about_users => (Mode::Unchecked, Store::check_user),
             _ => (Mode::Unary, Store::check_user),
         };
+        self.forget_replaced_policy().await?;
         // The plugin 0.1.0 refuses no copy.
         let is_rolled_back = self.tenant.auth.policy().is_enabled() && !self.has_calls();
         // The others check their requests beforehand, and do not start again.

@@ -3,9 +3,12 @@
 //! Slots in requests and responses are relative to the call's keyspace. A group never changes its keyspace,
 //! so one look-up of the group keeps a call inside it, even if the slots are reused meanwhile.
 
+mod all_shards;
 mod cut;
 mod forward;
+mod replace;
 mod restore;
+mod resume;
 
 use std::{
     sync::{Arc, Weak},

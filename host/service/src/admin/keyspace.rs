@@ -16,7 +16,7 @@ use raft_kv_proto::{
     keyspace::{RestoreMark, check_keyspace_name},
     v1::ReplicaReport,
 };
-use raft_kv_storage::{ShardDescriptor, node_number, normalized, without};
+use raft_kv_storage::{Phase, ShardDescriptor, node_number, normalized, without};
 use raft_kv_topology::{
     EventMode, KeyspaceId,
     meta::{Change, CreateKeyspaceRequest, KeyspaceEntry, MetaState, Request, SetQuota},
@@ -32,7 +32,7 @@ use super::{
 };
 use crate::{
     PluginKeeper, ServiceError, ZoneKeeper, agent::Orders, caller, meta_client::AdminCall,
-    part::part, plugins::Shipped,
+    part::part, plugins::Shipped, routing::RoutingTable,
 };
 
 const DEFAULT_PLUGIN_NAME: &str = "kv";
@@ -280,6 +280,10 @@ impl KeyspaceFront {
         let closed = is_closed.then(|| {
             "a restore has closed it: if that was interrupted, run `restore` again, or `restore --abort`".to_owned()
         });
+        let is_held = shards.iter().any(|shard| shard.phase == Phase::Held);
+        let unfinished = copy.check_not_replaced(entry.keyspace.id).err();
+        let is_paused = unfinished.is_none() && shards.iter().any(|shard| shard.is_paused);
+        let paused = is_paused.then(|| format!("it is {}", RoutingTable::paused(&entry.name)));
         let (keyspace, limits) = (entry.keyspace, limits_of(entry.allowance));
         let owned = normalized(shards.iter().flat_map(|shard| shard.slots.iter().copied()));
         KeyspaceView {
@@ -302,10 +306,14 @@ impl KeyspaceFront {
             max_bytes: entry.quota.max_bytes,
             full: entry.is_full,
             closed_for_restore: Some(is_closed),
+            paused: is_paused,
+            replacing: is_held || unfinished.is_some(),
             events: entry.events.name(),
             running: running.iter().map(|id| plugin_of(&self.machine, copy, id)).collect(),
             warnings: closed
                 .into_iter()
+                .chain(unfinished.map(|refusal| refusal.to_string()))
+                .chain(paused)
                 .chain(wake_warning(wake_faults))
                 .chain(lacking::warnings(copy, shards.iter().map(|it| (*it, replicas(it.group)))))
                 .chain(leftovers::warnings(copy, keyspace.id))

@@ -99,6 +99,10 @@ fn why_frozen(record: &ShardDescriptor) -> Option<&'static str> {
             "is frozen: a backup is being restored into it; if that was interrupted, run `restore` \
              again, or `restore --abort`",
         ),
+        Phase::Held => Some(
+            "is frozen: `restore --replace` is saving its rows; if that was interrupted, run it \
+             again, or `restore --abort`",
+        ),
         Phase::Serving | Phase::Prepared { .. } => None,
     }
 }

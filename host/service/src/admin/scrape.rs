@@ -145,6 +145,7 @@ impl Scraper {
                 keyspace.bytes += counted
                     .unwrap_or_else(|| self.machine.storage().approximate_bytes(&route.slots));
                 if shard.takes_wakes()
+                    && !shard.holds_timers()
                     && self.raft.leads(route.group)
                     && let Some(due_ms) = shard.wake_times().oldest_ms()
                 {

@@ -140,6 +140,9 @@ impl Courier {
                 continue;
             }
             let route = table.owner(keyspace.id, slot).map_err(|error| error.to_string())?;
+            if route.is_paused {
+                return Err(table.pause_notice(keyspace.id).unwrap_or_default());
+            }
             let is_foreign = keyspace.id != self.desk.keyspace;
             if is_foreign && space.is_full {
                 parcel.cut(1);

@@ -88,10 +88,14 @@ impl Courier {
         group
     }
 
-    /// False if no letter waits.
+    /// False if no letter waits, or the shard is paused.
     async fn serve(&self, shard: &Shard) -> bool {
         let (node, group, desk) = (&self.node, self.desk.group, Arc::clone(&self.desk));
-        if let Ok((0, _)) = node.read(group, move |reader| desk.count(reader)).await {
+        if shard.record().is_paused && desk.has_sent.load(Relaxed) {
+            return false;
+        }
+        let counted = node.read(group, move |reader| desk.count(reader)).await;
+        if shard.record().is_paused || matches!(counted, Ok((0, _))) {
             return false;
         }
         for _ in 0..POLLS {
@@ -156,6 +160,7 @@ impl Courier {
                 Arc::ptr_eq(now.mailbox(), before.mailbox())
                     && now.record().lineage.generation == before.record().lineage.generation
                     && !now.record().is_frozen()
+                    && !now.record().is_paused
             })
     }
 

@@ -78,6 +78,7 @@ impl RequestRouter {
             return Err(ServiceError::invalid("type", "one of the plugin's types", message));
         }
         let (mut response, mut bytes) = (FailingTimersResponse::default(), 0);
+        response.paused = table.pause_notice(options.keyspace).unwrap_or_default();
         while place < end {
             let slot = Slot(keyspace.first.0 + place);
             let route = table.owner(options.keyspace, slot)?;

@@ -1,7 +1,8 @@
 //! Keeps clients from shards that a restore has yet to fill.
 //!
 //! A shard's own phase closes it only once it has the backup's slots and plugin. Its keyspace's
-//! [`RestoreMark`] covers the time before that, and a shard that replaces a lost one.
+//! [`RestoreMark`] covers the time before that, and a shard that replaces a lost one. In a restore in place, the
+//! keyspace's record covers a shard that was rebuilt or created after the others were cleared.
 
 use raft_kv_proto::keyspace::RestoreMark;
 use raft_kv_storage::ShardDescriptor;
@@ -18,8 +19,9 @@ pub(super) fn is_closed(shard: &ShardDescriptor, meta: &MetaState, awaits_defaul
     let id = shard.keyspace.id;
     let is_awaited = (awaits_default && id == KeyspaceId::DEFAULT)
         || meta.keyspaces.get(&id).is_some_and(|row| RestoreMark::closes(row.quota.max_rate));
-    shard.is_restoring()
-        || (is_awaited && shard.group != META_GROUP && shard.lineage.restored_from.is_none())
+    let is_unfilled = (is_awaited && shard.lineage.restored_from.is_none())
+        || meta.replacement(id).is_some_and(|replacement| replacement.awaits(shard));
+    shard.is_restoring() || (is_unfilled && shard.group != META_GROUP)
 }
 
 /// A merge or a rebuild may drop the note of the backup, but keeps a generation. A generation alone

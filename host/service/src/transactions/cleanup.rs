@@ -82,7 +82,8 @@ impl Transactions {
     ) -> Vec<(Command, CommandOutcome)> {
         let (table, mut shards) = (self.routing.table(), BTreeMap::new());
         for (keyspace, command) in commands {
-            if let Ok(route) = table.owner(keyspace, Slot(command.slot)) {
+            // A shard that is held for a restore in place still ends its transactions.
+            if let Ok(route) = table.holder(keyspace, Slot(command.slot)) {
                 shards.entry(route.group).or_insert((route, Vec::new())).1.push(command);
             }
         }

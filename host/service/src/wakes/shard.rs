@@ -91,7 +91,8 @@ impl ShardWaker {
                 self.load(&shard).await;
                 continue;
             };
-            let Some(next) = earliest.first().filter(|_| !shard.record().is_frozen()) else {
+            let may_wake = !shard.record().is_frozen() && !shard.holds_timers();
+            let Some(next) = earliest.first().filter(|_| may_wake) else {
                 times.changed().await;
                 continue;
             };

@@ -543,6 +543,34 @@ impl Admin for AdminApi {
         Ok(Response::new(v1::RestoreRowsResponse::default()))
     }
 
+    async fn replace_keyspace(
+        &self,
+        request: Request<v1::ReplaceKeyspaceRequest>,
+    ) -> Answer<v1::ReplaceKeyspaceResponse> {
+        let request = backup::in_named_keyspace(request)?;
+        audit::describe(&format!(
+            "backup {:016x}, {}",
+            request.backup,
+            request.step().as_str_name()
+        ));
+        let (keyspace, encoded) = (current_keyspace().0.to_le_bytes(), request.encode_to_vec());
+        let arguments: [&[u8]; 2] = [&keyspace, &encoded];
+        let step = Box::pin(self.admin.backups.replace_keyspace(&request));
+        let answer = self.admin.once("replace keyspace", &arguments, step).await;
+        answer.map(Response::new).map_err(status_of)
+    }
+
+    async fn resume_keyspace(
+        &self,
+        request: Request<v1::ResumeKeyspaceRequest>,
+    ) -> Answer<v1::ResumeKeyspaceResponse> {
+        let name = request.into_inner().keyspace;
+        let resume = Box::pin(self.admin.backups.resume_keyspace(&name));
+        let was_paused = self.admin.once("resume keyspace", &[name.as_bytes()], resume).await;
+        let was_paused = was_paused.map_err(status_of)?;
+        Ok(Response::new(message!(v1::ResumeKeyspaceResponse { was_paused })))
+    }
+
     async fn set_balancer(
         &self,
         request: Request<v1::SetBalancerRequest>,

@@ -54,7 +54,9 @@ impl Target {
             | "MergeShards" | "AddReplica" | "RemoveReplica" | "TransferLeader"
             | "SetShardTime" | "Checksum" => Kind::Named("shard"),
             "CreateKeyspace" | "DeleteKeyspace" | "SetKeyspaceQuota" | "GetLeaderZone"
-            | "SetLeaderZone" | "Grant" | "Revoke" | "ListGrants" => Kind::Named("keyspace"),
+            | "SetLeaderZone" | "ResumeKeyspace" | "Grant" | "Revoke" | "ListGrants" => {
+                Kind::Named("keyspace")
+            }
             "AddNode" | "RemoveNode" | "PreviewRemoval" | "CreateJoinToken" => Kind::Named("node"),
             "ActivatePlugin" | "RollBackPlugin" | "TryRollBackPlugin" | "PreviewActivation"
             | "PreviewRollback" | "DeletePlugin" | "DownloadPlugin" => Kind::Named("plugin"),

@@ -14,6 +14,7 @@ use super::{
     operation::{Operation, OperationId, Origin},
     plugin::PluginDescription,
     receipt::{Attempt, Receipt},
+    replacement::Replace,
     stored::{StoredOperation, StoredOrigin, StoredRequest},
     users::UserCommand,
 };
@@ -52,7 +53,7 @@ pub(super) fn unknown_command() -> MetaError {
 pub struct MetaCommand {
     #[prost(
         oneof = "Change",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21, 40, 41, 42, 60, 61, 90, 91"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 21, 40, 41, 42, 60, 61, 90, 91, 96"
     )]
     pub change: Option<Change>,
     #[prost(oneof = "UserCommand", tags = "70, 71, 72, 73, 74, 75, 76, 77")]
@@ -126,6 +127,9 @@ pub enum Change {
     /// Asks all nodes for the purge of history that has this number, unless a later one was asked for.
     #[prost(uint64, tag = "91")]
     PurgeHistory(u64),
+    /// A keyspace's restore in place enters a stage.
+    #[prost(message, tag = "96")]
+    Replace(Replace),
 }
 
 /// See [`Change::PutPlugin`].

@@ -14,7 +14,7 @@ use raft_kv_formats::keyspace::{DEFAULT_KEYSPACE, check_keyspace_name};
 pub(super) use lifecycle::{check_not_held, note_begin, note_step};
 
 use super::{
-    MetaError, MetaState,
+    MetaError, MetaState, Replacement,
     begin::{conflict, invalid, user_shard},
     command::unknown_command,
 };
@@ -38,6 +38,8 @@ pub struct KeyspaceEntry {
     /// Whether its reported size is above its quota.
     pub is_full: bool,
     pub state: KeyspaceState,
+    /// Its unfinished restore in place. From feature level 6 on.
+    pub replacement: Option<Replacement>,
 }
 
 /// The limits of a keyspace; 0 for none.
@@ -72,7 +74,7 @@ impl KeyspaceState {
 
 impl KeyspaceEntry {
     /// The entry with the plugin, the limits and the configuration of a shard.
-    fn like(self, shard: &ShardDescriptor) -> Self {
+    pub(super) fn like(self, shard: &ShardDescriptor) -> Self {
         let allowance = Allowance { fresh_instances: false, ..shard.allowance };
         KeyspaceEntry { plugin: shard.plugin, allowance, config: shard.config.clone(), ..self }
     }
@@ -115,16 +117,13 @@ impl SetQuota {
             max_rate: self.max_rate.unwrap_or(before.max_rate),
             max_bytes: self.max_bytes.unwrap_or(before.max_bytes),
         };
-        let row = state.keyspaces.get(&id).cloned().unwrap_or_else(default_row);
+        let row = state.row_of(id);
         let events = self.events.map_or(Some(row.events), EventMode::from_number);
         let events = events.ok_or_else(unknown_command)?;
         let has_changed = (quota, events) != (before, row.events);
         // The next reports show whether a higher quota is exceeded too.
         let is_full = row.is_full && (1..=before.max_bytes).contains(&quota.max_bytes);
-        match (KeyspaceEntry { quota, events, is_full, ..row }) {
-            row if row == default_row() => _ = state.keyspaces.remove(&id),
-            row => state.keyspaces.insert(id, row),
-        }
+        state.put_row(id, KeyspaceEntry { quota, events, is_full, ..row });
         Ok(has_changed)
     }
 }
@@ -142,7 +141,7 @@ impl NoteSizes {
     }
 }
 
-/// The row of `default` holds only its quota and its event mode.
+/// The row of `default` holds only its quota, its event mode and its replacement.
 fn default_row() -> KeyspaceEntry {
     KeyspaceEntry { name: DEFAULT_KEYSPACE.to_owned(), ..KeyspaceEntry::default() }
 }
@@ -152,6 +151,18 @@ fn not_found(id: KeyspaceId) -> MetaError {
 }
 
 impl MetaState {
+    /// The stored row of a keyspace that exists.
+    pub(super) fn row_of(&self, id: KeyspaceId) -> KeyspaceEntry {
+        self.keyspaces.get(&id).cloned().unwrap_or_else(default_row)
+    }
+
+    pub(super) fn put_row(&mut self, id: KeyspaceId, row: KeyspaceEntry) {
+        match row == default_row() {
+            true => _ = self.keyspaces.remove(&id),
+            false => self.keyspaces.insert(id, row),
+        }
+    }
+
     /// A keyspace in any state, by its id.
     pub fn keyspace(&self, id: KeyspaceId) -> Option<KeyspaceEntry> {
         let row = self.keyspaces.get(&id).cloned();

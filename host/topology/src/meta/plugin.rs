@@ -156,6 +156,11 @@ impl MetaState {
         if let Some(row) = self.keyspaces.values().find(|row| row.plugin == id) {
             return conflict(format!("keyspace {} gives it to new shards", row.name));
         }
+        for row in self.keyspaces.values() {
+            if row.replacement.iter().flat_map(|it| &it.plugins).any(|own| own[..] == *plugin) {
+                return conflict(format!("keyspace {} is being restored with it", row.name));
+            }
+        }
         let needs_it = |operation: &&Operation| match &operation.kind {
             OperationKind::Activate(activate) if operation.is_running() => {
                 activate.switched.values().any(|switch| switch.needs(&id))

@@ -24,7 +24,9 @@ pub(super) fn check(state: &MetaState, change: &Change) -> Result<(), MetaError>
         Change::Attempt(_) | Change::SetQuota(_) | Change::NoteSizes(_) => FeatureLevel::PLATFORM,
         Change::SetGrant(_) => FeatureLevel::APPLICATIONS,
         Change::Note(_) => FeatureLevel::SAFETY,
-        Change::RetirePlugin(_) | Change::PurgeHistory(_) => FeatureLevel::DEFAULTS,
+        Change::RetirePlugin(_) | Change::PurgeHistory(_) | Change::Replace(_) => {
+            FeatureLevel::DEFAULTS
+        }
         _ => FeatureLevel::BASE,
     };
     if level < needed { Err(unknown_command()) } else { Ok(()) }

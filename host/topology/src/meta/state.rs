@@ -75,8 +75,8 @@ pub struct MetaState {
     pub removed_nodes: BTreeMap<String, u64>,
     /// The outcomes of recent admin requests, by their ids.
     pub receipts: Table<u64, Receipt>,
-    /// `default` has a row only while it has a quota, and nothing else in it: [`MetaState::keyspace`]
-    /// completes it. The table also carries [`MetaState::grants`] and [`MetaState::users`].
+    /// `default` has a row only while it has a setting or a replacement, and nothing else in it:
+    /// [`MetaState::keyspace`] completes it. The table also carries [`MetaState::grants`] and [`MetaState::users`].
     pub keyspaces: Table<KeyspaceId, KeyspaceEntry>,
     /// No keyspace ever had a higher id.
     pub last_keyspace: KeyspaceId,
@@ -163,6 +163,7 @@ impl MetaState {
             Change::PutJoinToken(token) => token.apply(self, now_ms)?,
             Change::SpendJoinToken(spend) => spend.apply(self, now_ms)?,
             Change::SetQuota(quota) => quota.apply(self)?,
+            Change::Replace(replace) => replace.apply(self, now_ms)?,
             Change::NoteSizes(sizes) => sizes.apply(self)?,
             Change::SetGrant(grant) => grant.apply(self, now_ms)?,
             Change::Note(note) => note.apply(self, now_ms)?,

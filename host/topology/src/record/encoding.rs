@@ -94,6 +94,7 @@ impl ShardDescriptor {
             keyspace_slots: self.keyspace.slots,
             config: self.config.to_vec(),
             previous_config: self.previous_config.to_vec(),
+            is_paused: self.is_paused,
             started: local.started,
             applied_by_snapshot: local.applied_by_snapshot,
         }
@@ -165,6 +166,7 @@ impl ShardDescriptor {
             keyspace,
             config: stored.config.into(),
             previous_config: stored.previous_config.into(),
+            is_paused: stored.is_paused,
             lineage: Lineage {
                 generation: Generation(stored.generation),
                 restored_from: stored.restored_from.map(BackupId),
@@ -203,6 +205,7 @@ impl Phase {
             }
             Phase::Closed { deletion } => (6, deletion.0, None),
             Phase::Retired => (3, 0, None),
+            Phase::Held => (7, 0, None),
             Phase::Restoring { backup, is_sealed } => (4 + u32::from(is_sealed), backup.0, None),
         }
     }
@@ -226,6 +229,7 @@ impl Phase {
                 Ok(Phase::Restoring { backup: BackupId(merge.0), is_sealed: phase == 5 })
             }
             (6, None) => Ok(Phase::Closed { deletion: merge }),
+            (7, None) => Ok(Phase::Held),
             _ => Err("it is in no known phase"),
         }
     }

@@ -7,6 +7,7 @@ fn records_survive_storage() {
         keyspace: Default::default(),
         config: "c".into(),
         previous_config: "p".into(),
+        is_paused: true,
         group: GroupId(7),
         name: "shard_0".into(),
         epoch: Epoch(3),

@@ -10,6 +10,7 @@ const TERMS: RestoreTerms = RestoreTerms {
     shown_index: 900,
     time_ms: 5_000,
     generation: Generation(7),
+    is_paused: false,
 };
 
 /// A replica that applies changes as they come out of a log.

@@ -11,6 +11,7 @@ use super::{Previous, ShardChange};
 use crate::{
     lineage::Generation,
     record::{Allowance, MergeId},
+    replace::{Clearing, ReplaceStep},
     restore::{BackupId, RestoreStep, RestoreTerms},
     slots::{Slot, SlotRange, flattened, normalized},
 };
@@ -68,6 +69,15 @@ impl ShardChange {
                 Kind::SetTime
             }
             ShardChange::Restore { backup, step } => encode_restore(*backup, *step, &mut stored),
+            ShardChange::Replace(ReplaceStep::Hold) => Kind::ReplaceHold,
+            ShardChange::Replace(ReplaceStep::Release) => Kind::ReplaceRelease,
+            ShardChange::Replace(ReplaceStep::Clear(clearing)) => {
+                encode_restore(clearing.backup, RestoreStep::Begin(clearing.terms), &mut stored);
+                (stored.fuel, stored.memory_bytes) = (clearing.fuel, clearing.memory_bytes);
+                stored.config = clearing.config.to_vec();
+                Kind::ReplaceClear
+            }
+            ShardChange::Resume => Kind::Resume,
         };
         stored.set_kind(kind);
         stored.encode_to_vec().into()
@@ -81,6 +91,7 @@ impl ShardChange {
         let stored = stored::ShardChange::decode(bytes).map_err(|error| error.to_string())?;
         let (merge, other) = (MergeId(stored.merge), GroupId(stored.other));
         let kind = stored.kind();
+        let terms = decode_terms(&stored);
         let nodes = stored.nodes.into_iter().collect();
         let restore = |step| ShardChange::Restore { backup: BackupId(merge.0), step };
         Ok(match kind {
@@ -112,28 +123,43 @@ impl ShardChange {
                 restores: stored.restores.map(decode_previous),
             },
             Kind::SetTime => ShardChange::SetTime { time_ms: stored.time_ms },
-            Kind::RestoreBegin => restore(RestoreStep::Begin(RestoreTerms {
-                plugin: stored.plugin.try_into().map_err(|_| "a plugin's hash has 32 bytes")?,
-                fresh_instances: stored.fresh_instances,
-                shown_index: stored.index,
-                generation: Generation(stored.generation),
-                time_ms: stored.time_ms,
-            })),
+            Kind::RestoreBegin => restore(RestoreStep::Begin(terms?)),
             Kind::RestoreSeal => restore(RestoreStep::Seal),
             Kind::RestoreOpen => restore(RestoreStep::Open),
             Kind::RestoreAbort => restore(RestoreStep::Abort),
+            Kind::ReplaceHold => ShardChange::Replace(ReplaceStep::Hold),
+            Kind::ReplaceRelease => ShardChange::Replace(ReplaceStep::Release),
+            Kind::ReplaceClear => ShardChange::Replace(ReplaceStep::Clear(Clearing {
+                backup: BackupId(merge.0),
+                terms: terms?,
+                fuel: stored.fuel,
+                memory_bytes: stored.memory_bytes,
+                config: stored.config.into(),
+            })),
+            Kind::Resume => ShardChange::Resume,
         })
     }
+}
+
+fn decode_terms(stored: &stored::ShardChange) -> Result<RestoreTerms, &'static str> {
+    Ok(RestoreTerms {
+        plugin: stored.plugin[..].try_into().map_err(|_| "a plugin's hash has 32 bytes")?,
+        fresh_instances: stored.fresh_instances,
+        shown_index: stored.index,
+        generation: Generation(stored.generation),
+        time_ms: stored.time_ms,
+        is_paused: stored.is_paused,
+    })
 }
 
 fn encode_restore(backup: BackupId, step: RestoreStep, stored: &mut stored::ShardChange) -> Kind {
     stored.merge = backup.0;
     match step {
         RestoreStep::Begin(terms) => {
-            let RestoreTerms { plugin, fresh_instances, shown_index, time_ms, generation } = terms;
-            (stored.plugin, stored.fresh_instances) = (plugin.to_vec(), fresh_instances);
-            (stored.index, stored.time_ms, stored.generation) =
-                (shown_index, time_ms, generation.0);
+            (stored.plugin, stored.fresh_instances) =
+                (terms.plugin.to_vec(), terms.fresh_instances);
+            (stored.index, stored.time_ms) = (terms.shown_index, terms.time_ms);
+            (stored.generation, stored.is_paused) = (terms.generation.0, terms.is_paused);
             Kind::RestoreBegin
         }
         RestoreStep::Seal => Kind::RestoreSeal,

@@ -6,7 +6,7 @@
 use raft_lite::{ChangeScope, Entry, EntryKind};
 
 use super::ShardChange;
-use crate::restore::RestoreStep;
+use crate::{replace::ReplaceStep, restore::RestoreStep};
 
 impl ShardChange {
     /// The groups involved in an entry that changes a shard or its members.
@@ -25,6 +25,8 @@ impl ShardChange {
                 | Self::Unfreeze { .. }
                 | Self::SetTime { .. }
                 | Self::Restore { step: RestoreStep::Seal | RestoreStep::Open, .. }
+                | Self::Replace(ReplaceStep::Hold | ReplaceStep::Release)
+                | Self::Resume
                 | Self::Retire { force: true, .. },
             ) => ChangeScope::Own,
             // A migration and a search for data may take long.
@@ -32,7 +34,8 @@ impl ShardChange {
                 Self::Activate { .. }
                 | Self::Close { .. }
                 | Self::Retire { force: false, .. }
-                | Self::Restore { .. },
+                | Self::Restore { .. }
+                | Self::Replace(ReplaceStep::Clear(_)),
             )
             | Err(_) => ChangeScope::Alone,
         }

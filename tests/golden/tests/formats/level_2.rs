@@ -62,6 +62,7 @@ fn changes() -> [(&'static str, ShardChange); 4] {
         shown_index: 3,
         time_ms: 4,
         generation: raft_kv_topology::Generation(0),
+        is_paused: false,
     };
     [
         ("change: begin a restore", RestoreStep::Begin(terms)),

@@ -94,6 +94,7 @@ fn meta() -> MetaState {
         events: EventMode::Values,
         is_full: true,
         state,
+        replacement: None,
     };
     let states = [KeyspaceState::Creating, KeyspaceState::Serving, KeyspaceState::Deleting];
     let operation = |(id, (_, kind))| (id, Operation::new(id, kind, Origin::Operator));

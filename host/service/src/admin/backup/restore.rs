@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// Timeout for finding the shard's leader.
-const FIND_WITHIN: Duration = Duration::from_secs(8);
+pub(super) const FIND_WITHIN: Duration = Duration::from_secs(8);
 
 impl BackupFront {
     /// Takes a step of a shard's restore, unless the shard is already where the step leads. It
@@ -52,7 +52,10 @@ impl BackupFront {
         })?;
         let needed = Protection::of(request.needs_users, request.needs_credentials);
         if let Some(needed) = needed.filter(|_| step != RestoreStep::Abort) {
-            self.check_protected(needed, step).await?;
+            self.check_protected(needed, matches!(step, RestoreStep::Begin(_))).await?;
+        }
+        if request.paused {
+            self.check_level("a paused restore").await?;
         }
         if matches!(step, RestoreStep::Seal | RestoreStep::Open) {
             self.check_not_deleted(route.group).await?;
@@ -61,6 +64,11 @@ impl BackupFront {
         // A deposed leader could show an old phase. One that commits an entry first does not.
         self.proposals.move_time_on(route, caller::options()).await?;
         let shard = self.orders.look(route.group, FIND_WITHIN).await.map_err(failed)?.record;
+        if self.meta.level() >= FeatureLevel::DEFAULTS {
+            // After the look: a restore in place that begins later changes the shard's epoch.
+            self.meta_client.catch_up_with_meta().await?;
+            self.meta.copy().check_not_replaced(keyspace)?;
+        }
         let goal = match step {
             RestoreStep::Begin(_) => Phase::Restoring { backup, is_sealed: false },
             RestoreStep::Seal => Phase::Restoring { backup, is_sealed: true },
@@ -93,17 +101,17 @@ impl BackupFront {
     }
 
     /// Refuses a cluster in which a node serves anyone. A restore that has begun outlasts the failure of a node.
-    async fn check_protected(
+    pub(super) async fn check_protected(
         &self,
         needed: Protection,
-        step: RestoreStep,
+        is_first_step: bool,
     ) -> Result<(), ServiceError> {
         let copy = self.meta.copy().clone();
         if copy.users().settings().required {
             return Ok(());
         }
         let nodes = self.confirmations.confirm_access(copy.version).await;
-        let doubt = needed.doubt(&nodes).filter(|_| matches!(step, RestoreStep::Begin(_)));
+        let doubt = needed.doubt(&nodes).filter(|_| is_first_step);
         let refusal = doubt.or_else(|| needed.gap(&nodes));
         refusal.map_or(Ok(()), |message| Err(ServiceError::Conflict { message }))
     }
@@ -276,25 +284,35 @@ fn check_ended_by(
     Err(ServiceError::Conflict { message: format!("the restore of shard {} {reason}", shard.name) })
 }
 
+pub(super) fn invalid<T>(field: &str, limit: &str) -> Result<T, ServiceError> {
+    Err(ServiceError::invalid(field, limit, &format!("{field} has to be {limit}")))
+}
+
+/// Checks the index and the time that a request gives for its backup.
+pub(super) fn end_of_backup(index: u64, time_ms: u64) -> Result<LastKnown, ServiceError> {
+    if index > MAX_RESTORED_INDEX {
+        return invalid("shown_index", "at most 7 * 2^40");
+    }
+    if time_ms > LAST_UNIX_MS {
+        return invalid("time_unix_ms", "a time from 1970 to 2999");
+    }
+    Ok(LastKnown { index, time_ms })
+}
+
 fn step_of(request: &v1::RestoreShardRequest) -> Result<RestoreStep, ServiceError> {
-    let invalid = |field: &str, limit: &str| {
-        Err(ServiceError::invalid(field, limit, &format!("{field} has to be {limit}")))
-    };
     match request.step() {
         Step::Unspecified => invalid("step", "begin, seal, open or abort"),
-        Step::Begin if request.shown_index > MAX_RESTORED_INDEX => {
-            invalid("shown_index", "at most 7 * 2^40")
+        Step::Begin => {
+            let known = end_of_backup(request.shown_index, request.time_unix_ms)?;
+            Ok(RestoreStep::Begin(RestoreTerms {
+                plugin: plugin_id(&request.plugin_sha256),
+                fresh_instances: request.fresh_instances,
+                shown_index: known.index,
+                time_ms: known.time_ms,
+                generation: Generation::default(),
+                is_paused: request.paused,
+            }))
         }
-        Step::Begin if request.time_unix_ms > LAST_UNIX_MS => {
-            invalid("time_unix_ms", "a time from 1970 to 2999")
-        }
-        Step::Begin => Ok(RestoreStep::Begin(RestoreTerms {
-            plugin: plugin_id(&request.plugin_sha256),
-            fresh_instances: request.fresh_instances,
-            shown_index: request.shown_index,
-            time_ms: request.time_unix_ms,
-            generation: Generation::default(),
-        })),
         Step::Seal => Ok(RestoreStep::Seal),
         Step::Open => Ok(RestoreStep::Open),
         Step::Abort => Ok(RestoreStep::Abort),

@@ -97,7 +97,7 @@ impl HeldRuns {
                 }
                 self.count_held(&shard, led).await;
                 let began = Instant::now();
-                if self.retry_some(&shard, led).await {
+                if !shard.record().is_paused && self.retry_some(&shard, led).await {
                     has_retried = true;
                     sleep(began.elapsed().max(PAUSE)).await;
                 }

@@ -3,7 +3,7 @@
 
 mod recall;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, slice, sync::Arc};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use prost::Message;
@@ -118,6 +118,7 @@ impl RunFront {
             self.add_letters(&letters, run, options).await?;
         }
         page.runs.retain(|run| request.status != HELD || Members::of(run).is_held());
+        self.note_pause(&mut page.runs, options);
         Ok(page)
     }
 
@@ -137,8 +138,19 @@ impl RunFront {
             if !items.is_empty() {
                 self.add_letters(&Letters::of(&items), &mut run, options).await?;
             }
+            self.note_pause(slice::from_mut(&mut run), options);
         }
         Ok(run)
+    }
+
+    /// Tells the running ones of a paused keyspace what they wait for.
+    fn note_pause(&self, runs: &mut [WorkflowRun], options: CallOptions) {
+        let Some(notice) = self.routing.table().pause_notice(options.keyspace) else { return };
+        for run in runs.iter_mut().filter(|run| run.status == "running") {
+            let mut members = Members::of(run);
+            members.set("paused", &notice);
+            members.store_in(run);
+        }
     }
 
     async fn add_letters(

@@ -79,7 +79,7 @@ impl MergeEnder {
             let is_at_rest = matches!(record.phase, Phase::Serving | Phase::Retired);
             walk.note_pending_if(!is_at_rest && !record.is_restoring());
             let is_late = match record.phase {
-                Phase::Serving | Phase::Retired | Phase::Restoring { .. } => continue,
+                Phase::Serving | Phase::Retired | Phase::Restoring { .. } | Phase::Held => continue,
                 _ if !self.raft.leads_settled(record.group) => continue,
                 Phase::Prepared { merge } => copy.is_over(merge),
                 frozen @ (Phase::Creating { .. } | Phase::Closed { .. } | Phase::Frozen(_)) => {
@@ -114,7 +114,7 @@ impl MergeEnder {
                 return;
             }
             Phase::Frozen(Frozen { merge, target, .. }) => (merge, target),
-            Phase::Serving | Phase::Retired | Phase::Restoring { .. } => return,
+            Phase::Serving | Phase::Retired | Phase::Restoring { .. } | Phase::Held => return,
         };
         // Meta ends an absorbed source no later than a target that is retired or rebuilt. A target is merged away
         // only after all its replicas have applied the absorb, which removes the source's. An absorb that is lost

@@ -126,6 +126,7 @@ impl Plan<'_> {
                 name: known.name,
                 quota: known.quota,
                 events: known.events,
+                replacement: known.replacement,
                 ..row
             }),
             _ => Some(known),

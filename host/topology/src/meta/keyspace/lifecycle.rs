@@ -23,13 +23,21 @@ fn keyspace_of(state: &MetaState, kind: &OperationKind) -> Option<KeyspaceId> {
     kind.inner().keyspace().or_else(of_shards)
 }
 
-/// Refuses an operation in a keyspace that is being created or deleted.
+/// Refuses an operation in a keyspace that is being created or deleted, and one that would change the plugin or the
+/// slots of a shard during a restore in place.
 pub(in crate::meta) fn check_not_held(
     state: &MetaState,
     kind: &OperationKind,
 ) -> Result<(), MetaError> {
-    let holder = |id| state.operations_in(id).find(|other| other.kind.holds_keyspace());
-    keyspace_of(state, kind).and_then(holder).map_or(Ok(()), |other| under_way(state, other))
+    let Some(id) = keyspace_of(state, kind) else { return Ok(()) };
+    if matches!(
+        kind,
+        OperationKind::Activate(_) | OperationKind::Split(_) | OperationKind::Merge(_)
+    ) {
+        state.check_not_replaced(id)?;
+    }
+    let holder = state.operations_in(id).find(|other| other.kind.holds_keyspace());
+    holder.map_or(Ok(()), |other| under_way(state, other))
 }
 
 /// Takes note of an operation that is about to be put on record.

@@ -256,6 +256,7 @@ impl CreateKeyspace {
             events: terms.events,
             is_full: false,
             state: KeyspaceState::Creating,
+            replacement: None,
         }
     }
 }

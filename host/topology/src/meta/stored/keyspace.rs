@@ -4,7 +4,7 @@ use prost::Message;
 
 use crate::{
     Allowance, EventMode, Keyspace,
-    meta::{KeyspaceEntry, KeyspaceState, Quota},
+    meta::{KeyspaceEntry, KeyspaceState, Quota, Replacement},
 };
 
 #[derive(Clone, PartialEq, Message)]
@@ -35,6 +35,8 @@ pub(super) struct StoredKeyspace {
     state: u32,
     #[prost(uint32, tag = "13")]
     events: u32,
+    #[prost(message, optional, tag = "19")]
+    replacement: Option<Replacement>,
 }
 
 impl StoredKeyspace {
@@ -52,6 +54,7 @@ impl StoredKeyspace {
             max_bytes: entry.quota.max_bytes,
             is_full: entry.is_full,
             events: entry.events as u32,
+            replacement: entry.replacement.clone(),
             state: match entry.state {
                 KeyspaceState::Serving => 0,
                 KeyspaceState::Creating => 1,
@@ -71,6 +74,7 @@ impl StoredKeyspace {
             config: self.config.into(),
             quota: Quota { max_rate, max_bytes },
             is_full: self.is_full,
+            replacement: self.replacement,
             events: EventMode::from_number(self.events).ok_or_else(invalid)?,
             state: match self.state {
                 0 => KeyspaceState::Serving,

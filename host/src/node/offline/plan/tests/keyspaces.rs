@@ -33,6 +33,7 @@ fn meta(version: u64, shard: &ShardDescriptor, state: KeyspaceState) -> Encoded<
         quota: Quota { max_rate: 7, max_bytes: 0 },
         is_full: false,
         state,
+        replacement: None,
     };
     Encoded(MetaState {
         version,
