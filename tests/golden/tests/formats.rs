@@ -12,6 +12,8 @@ mod level_3;
 mod level_4;
 #[path = "formats/level_5.rs"]
 mod level_5;
+#[path = "formats/replacement.rs"]
+mod replacement;
 
 use bytes::Bytes;
 use prost::Message;

@@ -105,3 +105,33 @@ async fn no_restore_repeats_a_revision() {
         last = header;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_in_place_repeats_no_revision_and_its_pause_keeps_no_lease_alive() {
+    let node = node();
+    let folder = node.folder().display().to_string();
+    let mut client = connect(etcd_address(&node)).await;
+    client.put("k", "saved", None).await.unwrap();
+    run(&node, &format!("--keyspace one backup create {folder}/backup"));
+    let mut last = client.put("k", "lost", None).await.unwrap().take_header().unwrap().revision();
+    for _ in 0..2 {
+        run(&node, &format!("restore {folder}/backup --replace --save-to {folder}/saved"));
+        let found = client.get("k", None).await.unwrap();
+        assert_eq!(found.kvs()[0].value(), b"saved");
+        assert!(found.header().unwrap().revision() > last + 1000);
+        let resumed = WatchOptions::new().with_start_revision(last + 1);
+        last = client.put("k", "new", None).await.unwrap().take_header().unwrap().revision();
+        let mut stream = client.watch("k", Some(resumed)).await.unwrap();
+        assert!(next(&mut stream).await.created());
+        assert_eq!(next(&mut stream).await.compact_revision(), last - 1);
+    }
+    let mut stream = client.watch("held", None).await.unwrap();
+    assert!(next(&mut stream).await.created());
+    let lease = client.lease_grant(3, None).await.unwrap().id();
+    client.put("held", "", Some(PutOptions::new().with_lease(lease))).await.unwrap();
+    // The put, and the delete at the lease's end.
+    let mut events = 0;
+    while events < 2 {
+        events += next(&mut stream).await.events().len();
+    }
+}

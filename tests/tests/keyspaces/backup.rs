@@ -337,3 +337,40 @@ async fn the_backup_role_of_a_keyspace_gives_only_its_rows_and_modules() {
     let refused = grpc::admin(node.channel().await).read_shard(unnamed).await.unwrap_err();
     assert!(refused.message().contains("has to name its keyspace"), "{refused}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_keyspace_keeps_its_id_and_quotas_and_goes_to_the_plugin_of_any_of_its_names_backups() {
+    let (shell, node) = (Shell::new(), small_node().start());
+    let client = node.client().await;
+    shell.ok(&node, "keyspace create shop --slots 4 --config old");
+    fill(&client.keyspace("shop"), "first life").await;
+    let keys = shell.keys(&node, "shop");
+    shell.ok(&node, "--keyspace shop backup create ~/first");
+    shell.ok(&node, "keyspace delete shop --force");
+    shell.ok(&node, "keyspace create shop --plugin queue --slots 4 --shards 2 --max-rate 80000");
+    shell.ok(&node, r#"--keyspace shop call mail {"op":"send","body":"hello"}"#);
+    let view = async || client.admin().keyspace("shop").await.unwrap();
+    let before = view().await;
+
+    shell.fails(&node, "restore ~/first", 3, "add --replace");
+    shell.fails(&node, "--keyspace default restore ~/first --replace", 3, "default has 256");
+    let done = shell.ok(&node, "restore ~/first --replace --save-to ~/saved --output json").json();
+    assert_eq!(done[0]["saved"], shell.path("saved").to_str().unwrap());
+    assert_eq!(shell.keys(&node, "shop"), keys);
+    let after = view().await;
+    assert_eq!((after.id, &after.shards, after.max_rate), (before.id, &before.shards, 80_000));
+    assert_eq!((&*after.plugin.unwrap().name, &after.config[..]), ("kv", &b"old"[..]));
+    assert!(after.paused && !after.replacing);
+
+    shell.ok(&node, "restore ~/saved --replace --save-to ~/saved");
+    let receive = r#"--keyspace shop call mail {"op":"receive","visibility_ms":600000}"#;
+    assert!(shell.ok(&node, receive).text().contains("hello"));
+    shell.ok(&node, "restore ~/saved.2 --replace --save-to ~/last");
+    assert_eq!(shell.keys(&node, "shop"), keys);
+
+    let (copy, paused) = (client.keyspace("copy"), Options::new().paused(true));
+    raft_kv_backup::restore(&copy, &shell.path("first"), &paused).await.unwrap();
+    for was_paused in [true, false] {
+        assert_eq!(client.admin().resume_keyspace("copy").await.unwrap(), was_paused);
+    }
+}

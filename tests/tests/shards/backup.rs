@@ -4,6 +4,7 @@ mod audit;
 mod cut_streams;
 mod expired;
 mod files;
+mod in_place;
 mod lines;
 mod lost;
 mod moment;

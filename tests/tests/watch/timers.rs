@@ -142,6 +142,29 @@ async fn timers_survive_a_rebuild_a_restore_and_a_time_that_is_set_or_lags() {
     wait_for("the lag to be logged", WITHIN, || new.stderr().find("behind the nodes' clocks"));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_timer_fires_between_a_restore_in_place_and_its_resume() {
+    let mut node = ticker().start();
+    let client = node.client().await;
+    run(&node, "keyspace create clock --plugin ticker");
+    let (clock, folder) = (client.keyspace("clock"), node.folder().display().to_string());
+    for key in KEYS {
+        client.apply(key, "tick").await.unwrap();
+    }
+    clock.apply("a", "tick").await.unwrap();
+    run(&node, &format!("--keyspace default backup create {folder}/backup"));
+    run(&node, &format!("restore {folder}/backup --replace --save-to {folder}/saved"));
+    run(&node, "shard split shard_0 --into shard_0,half");
+    assert_ticking(&clock, &["a"], "beside a split keyspace").await;
+    run(&node, "shard merge --sources shard_0,half --target half");
+    node.kill();
+    node.restart();
+    assert_ticking(&clock, &["a"], "beside a paused keyspace").await;
+    run(&node, &format!("backup compare {folder}/backup"));
+    run(&node, "keyspace resume default");
+    assert_ticking(&client, &KEYS, "after the resume").await;
+}
+
 /// Checks that wakes come, and not early. A slow machine only makes them fewer.
 async fn assert_ticking_slowly(client: &RaftKVClient, when: &str) {
     let (began, before) = (Instant::now(), wakes(client, "a").await);

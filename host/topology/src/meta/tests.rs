@@ -7,6 +7,7 @@ mod nodes;
 mod plugins;
 mod rebuilds;
 mod receipts;
+mod replacement;
 mod rows;
 mod storage;
 mod users;

@@ -1,7 +1,9 @@
 use raft_lite::{GroupId, NodeId, ReplicaId};
 
 use super::*;
-use crate::{Allowance, MergeId, ShardChange, ShardRecord, SlotRange};
+use crate::{
+    Allowance, Clearing, INDEXES_SKIPPED, MergeId, ReplaceStep, ShardChange, ShardRecord, SlotRange,
+};
 
 const BACKUP: BackupId = BackupId(7);
 const TERMS: RestoreTerms = RestoreTerms {
@@ -158,4 +160,44 @@ fn a_deletion_during_a_restore_waits_for_a_joint_membership_but_not_for_a_learne
     assert_eq!(shard.check_deletion(true), Ok(()));
     shard.membership.outgoing.insert(ReplicaId(3), NodeId(3));
     assert_eq!(shard.check_deletion(true), Err(Refusal::Unsettled));
+}
+
+fn clear() -> ShardChange {
+    let terms = RestoreTerms { plugin: [3; 32], is_paused: true, ..TERMS };
+    let clearing = Clearing { backup: BACKUP, terms, fuel: 5, memory_bytes: 6, config: "c".into() };
+    ShardChange::Replace(ReplaceStep::Clear(clearing))
+}
+
+#[test]
+fn a_held_shard_takes_neither_commands_nor_rows_and_is_released_as_it_was() {
+    let mut replica = Replica { is_empty: false, ..Replica::new() };
+    let (before, of_client) = (replica.record.shard.clone(), Command::default());
+    assert_eq!(replica.change(&clear()), Err(Refusal::Busy));
+    replica.change(&ShardChange::Replace(ReplaceStep::Hold)).unwrap();
+    assert_eq!(replica.record.check(&of_client, 0), Err(Rejection::Frozen));
+    let rows = BACKUP.rows_command(Slot(1), Bytes::new());
+    assert_eq!(replica.record.check_rows(&rows), Err(Rejection::Frozen));
+    for step in [RestoreStep::Begin(TERMS), RestoreStep::Abort, RestoreStep::Open] {
+        assert_eq!(replica.step(step), Err(Refusal::Busy), "{step:?}");
+    }
+    replica.change(&ShardChange::Replace(ReplaceStep::Release)).unwrap();
+    assert_eq!(replica.record.shard, ShardDescriptor { epoch: replica.record.epoch, ..before });
+}
+
+#[test]
+fn a_cleared_shard_has_the_backups_plugin_and_higher_indexes_and_is_paused_until_it_is_resumed() {
+    let mut replica = Replica { is_empty: false, ..Replica::new() };
+    replica.change(&ShardChange::Replace(ReplaceStep::Hold)).unwrap();
+    replica.change(&clear()).unwrap();
+    let shard = replica.record.shard.clone();
+    assert_eq!((shard.plugin, shard.previous, &shard.config[..]), ([3; 32], None, &b"c"[..]));
+    assert_eq!((shard.index_base, shard.lineage.generation), (INDEXES_SKIPPED, Generation(7)));
+    for late in [ShardChange::Replace(ReplaceStep::Release), ShardChange::Resume] {
+        assert_eq!(replica.change(&late), Err(Refusal::Busy), "{late:?}");
+    }
+    replica.step(RestoreStep::Seal).unwrap();
+    replica.step(RestoreStep::Open).unwrap();
+    assert!(ShardRecord::decode(&replica.record.encode()).unwrap().is_paused);
+    replica.change(&ShardChange::Resume).unwrap();
+    assert!(!replica.record.is_paused);
 }

@@ -234,3 +234,54 @@ async fn no_message_runs_during_a_restore_and_an_abort_removes_all() {
     relay.await_outbox("copy", [0, 0]);
     assert_eq!((relay.count().as_str(), endpoint.requests().len()), ("1", 1));
 }
+
+#[test]
+fn no_message_leaves_or_enters_a_keyspace_between_its_restore_in_place_and_its_resume() {
+    let endpoint = MockEndpoint::start(|_| Some(raft_kv_sdk::http::Response::new(200)));
+    let mut relay =
+        Relay::start(small_node().arg("--endpoints-file").arg(endpoint.file("sink", "")));
+    let waiting =
+        |relay: &Relay| relay.ok("--keyspace shop --output json outbox list --waiting").json();
+    let await_delivery = |relay: &Relay| {
+        wait_for("the messages", PATIENCE, || waiting(relay).is_empty().then_some(()));
+    };
+    relay.ok("keyspace create shop --plugin relay");
+    relay.apply("shop", "1+");
+    relay.apply("shop", "2\n");
+    relay.ok("--keyspace shop backup create ~/shop");
+    relay.ok("keyspace grant shop --to sink");
+    relay.ok("keyspace grant shop --endpoint sink");
+    await_delivery(&relay);
+
+    relay.ok("restore ~/shop --replace --save-to ~/saved");
+    relay.ok("shard split shop.0 --into shop.0,shop.1");
+    relay.node.stop();
+    relay.node.restart();
+    relay.apply("shop", "1+");
+    // The couriers are at work.
+    relay.apply("sink", "0.");
+    relay.await_outbox("sink", [0, 0]);
+    let advice = "raft-kv-client keyspace resume shop";
+    let errors = Vec::from_iter(waiting(&relay).iter().map(|one| one["error"].to_string()));
+    assert!(errors.len() == 3 && errors.iter().all(|error| error.contains(advice)), "{errors:?}");
+    assert!(relay.ok("keyspace list").text().contains("serving, paused"));
+    assert!(relay.ok("keyspace show shop").text().contains(advice));
+    assert_eq!((relay.count().as_str(), endpoint.requests().len()), ("1", 1));
+
+    assert!(relay.ok("keyspace resume shop").text().contains("old idempotency keys"));
+    await_delivery(&relay);
+    let requests = endpoint.requests();
+    assert_eq!((relay.count().as_str(), requests.len()), ("2", 2));
+    assert_eq!(requests[0].header("idempotency-key"), requests[1].header("idempotency-key"));
+
+    relay.ok("--keyspace sink backup create ~/sink");
+    relay.ok("restore ~/sink --replace --save-to ~/saved");
+    relay.apply("shop", "1+");
+    wait_for("the refusal", PATIENCE, || {
+        waiting(&relay).first()?["error"].as_str()?.find("keyspace resume sink")
+    });
+    assert_eq!(relay.count(), "2");
+    relay.ok("keyspace resume sink");
+    await_delivery(&relay);
+    assert_eq!(relay.count(), "3");
+}

@@ -13,7 +13,7 @@ use raft_kv_proto::{
     rows::{MAX_BLOCK_BYTES, rows_of, split_mail_mark},
     v1::{self, restore_shard_request::Step},
 };
-use raft_kv_storage::{Phase, ShardDescriptor};
+use raft_kv_storage::{Phase, ShardDescriptor, Slot};
 use raft_kv_topology::{
     BackupId, Generation, KeyspaceId, LastKnown, MAX_RESTORED_INDEX, RestoreStep, RestoreTerms,
     mail,
@@ -241,15 +241,18 @@ impl BackupFront {
             output_bytes: 0,
             until: self.admission.deadline(options),
         };
-        match self.proposals.propose_one(&route, forward, options).await?.pop() {
+        let outcome = self.proposals.propose_one(&route, forward, options).await?.pop();
+        let is_not_owned =
+            matches!(outcome, Some(CommandOutcome::Rejected(Rejection::SlotNotOwned)));
+        // A shard that takes no rows rejects them in the same way.
+        let has_moved = is_not_owned && !self.is_owner(route.group, absolute).await;
+        match outcome {
             Some(CommandOutcome::Applied(_)) => Ok(()),
             // Retryable: this node may not have heard yet of a split just before the restore began.
-            Some(CommandOutcome::Rejected(Rejection::SlotNotOwned)) => {
-                Err(ServiceError::ShardUnavailable {
-                    shard: route.name.to_string(),
-                    reason: format!("no backup is being restored into slot {slot} there"),
-                })
-            }
+            _ if has_moved => Err(ServiceError::ShardUnavailable {
+                shard: route.name.to_string(),
+                reason: format!("no backup is being restored into slot {slot} there"),
+            }),
             _ => Err(ServiceError::Conflict {
                 message: format!(
                     "shard {} takes no rows of this backup: its restore is over or was aborted",
@@ -257,6 +260,11 @@ impl BackupFront {
                 ),
             }),
         }
+    }
+
+    /// Whether a shard's leader confirms that the shard has a slot.
+    async fn is_owner(&self, group: GroupId, slot: Slot) -> bool {
+        self.orders.look(group, FIND_WITHIN).await.is_ok_and(|look| look.record.owns(slot))
     }
 }
 
