@@ -165,15 +165,22 @@ impl HistoryFront {
 
     /// Why no attempt at a mark can succeed until an operator acts, if so.
     fn why_not_whole(&self, keyspace: KeyspaceId) -> Option<&'static str> {
+        // The end of a restore waits for the routing tables, and not for meta.
+        let is_restoring = self.is_restoring(keyspace);
         let copy = self.meta.copy();
         let is_changing = || copy.operations.values().any(|operation| operation.is_running());
-        if copy.shards_of(keyspace).any(|shard| shard.is_restoring()) {
+        if is_restoring {
             Some("a backup is being restored into it")
         } else if !copy.unowned_in(keyspace).is_empty() && !is_changing() {
             Some("some of its slots have no shard")
         } else {
             None
         }
+    }
+
+    /// Whether a restore keeps clients from one of a keyspace's shards. No moment may have such a state.
+    fn is_restoring(&self, keyspace: KeyspaceId) -> bool {
+        self.routing.table().shards_of(keyspace).any(|route| route.is_restoring)
     }
 
     fn check_level(&self) -> Result<(), ServiceError> {

@@ -124,7 +124,7 @@ impl HistoryFront {
             else {
                 continue;
             };
-            if record.is_restoring() || self.raft.is_halted(record.group) {
+            if record.is_restoring() || route.is_restoring || self.raft.is_halted(record.group) {
                 continue;
             }
             let (here, leads) =
@@ -138,7 +138,9 @@ impl HistoryFront {
     }
 
     fn joined_with(&self, keyspace: KeyspaceId) -> Option<BTreeSet<KeyspaceId>> {
-        self.meta.copy().grants().joined_with(keyspace, MOST_JOINED)
+        let mut joined = self.meta.copy().grants().joined_with(keyspace, MOST_JOINED)?;
+        joined.retain(|other| *other == keyspace || !self.is_restoring(*other));
+        Some(joined)
     }
 
     fn describe_failure(&self, keyspace: KeyspaceId, age: Duration, cause: &str) -> String {

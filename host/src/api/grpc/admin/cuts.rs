@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raft_kv_proto::v1::{self, cuts_server::Cuts};
-use raft_kv_service::{BackupFront, KeyspaceId};
+use raft_kv_service::{BackupFront, KeyspaceId, current_keyspace};
 use tonic::{Request, Response};
 
 use super::{Answer, audit, backup, status_of};
@@ -27,8 +27,8 @@ impl Cuts for CutsApi {
         let (slot, _) = raft_kv_proto::rows::split_mail_mark(request.slot);
         let other = keyspace_id.map(|id| format!(" of keyspace #{id}")).unwrap_or_default();
         audit::describe(&format!("slot {slot}{other}, {}", request.content().as_str_name()));
-        let shard = match keyspace_id {
-            Some(id) => self.0.read_deleted(cut, KeyspaceId(id), request).await,
+        let shard = match keyspace_id.map(KeyspaceId).filter(|id| *id != current_keyspace()) {
+            Some(id) => self.0.read_deleted(cut, id, request).await,
             None => self.0.read(Some(cut), request).await,
         };
         Ok(Response::new(backup::responses(shard.map_err(status_of)?)))
