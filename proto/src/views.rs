@@ -111,6 +111,9 @@ macro_rules! cluster_views {
                 /// Whether a restore in place is unfinished.
                 #[serde(skip_serializing_if = "std::ops::Not::not")]
                 pub replacing: bool,
+                /// The id of that restore's backup.
+                #[serde(skip_serializing_if = "Option::is_none")]
+                pub replacing_with: Option<String>,
                 /// The part of its events that nodes keep for watches: `values`, `keys` or `off`.
                 pub events: &'static str as String,
                 /// The plugins that its shards run.

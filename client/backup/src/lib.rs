@@ -22,7 +22,8 @@
 //!
 //! A backup holds one keyspace: the rows of any plugin as they are stored, all shards at
 //! one moment, and the plugins' modules. [`create_all`] writes a *set*, with a backup of each keyspace
-//! and the replicated users. [`create_before`] and [`Moment`] read an earlier state from the cluster's history.
+//! and the replicated users. [`create_before`] and [`Moment`] read an earlier state from the cluster's history,
+//! and [`FromHistory`] restores one.
 //! [`Export`] and [`Import`] are for the key-value store alone, and use their client's keyspace.
 //!
 //! Every function that takes [`Options`] also takes `s3://BUCKET/PREFIX` as a folder, with the keys and
@@ -71,7 +72,7 @@ pub use manifest::{
 };
 pub use moment::{Moment, Row, Rows};
 pub use options::{Options, Progress, Stage};
-pub use restore::{Replaced, abort_restore, replace, restore};
+pub use restore::{FromHistory, Replaced, abort_restore, replace, restore};
 pub use series::{Added, Series};
 pub use set::{
     Restored, SetRestore, compare_all, confine_roles, create_all, is_set, read_users, restore_all,

@@ -226,7 +226,7 @@ impl Manifest {
         }
         let problem = match entries.folders.iter().any(|name| series::time_of(name).is_some()) {
             true => {
-                "is missing: this is a series, so name a backup that `backup list` shows, or use `restore --before now`"
+                "is missing: this is a series, so name a backup that `backup list` shows, or use `restore FOLDER --before now`"
             }
             false => "is missing: the backup did not finish, or this is another folder",
         };

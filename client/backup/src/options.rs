@@ -16,7 +16,7 @@ use crate::{
 const DEFAULT_PATIENCE: Duration = Duration::from_secs(60);
 
 type Observer = Arc<dyn Fn(Progress) + Send + Sync>;
-type Warner = Arc<dyn Fn(&str) + Send + Sync>;
+type Listener = Arc<dyn Fn(&str) + Send + Sync>;
 
 /// Settings of a backup, a restore, an export or an import.
 #[derive(Clone)]
@@ -32,7 +32,8 @@ pub struct Options {
     pub(crate) identities: Option<Identities>,
     pub(crate) machine_credentials: bool,
     observer: Option<Observer>,
-    warner: Option<Warner>,
+    warner: Option<Listener>,
+    notifier: Option<Listener>,
 }
 
 /// The progress of a stage.
@@ -82,6 +83,7 @@ impl Options {
             machine_credentials: false,
             observer: None,
             warner: None,
+            notifier: None,
         }
     }
 
@@ -121,7 +123,7 @@ impl Options {
 
     /// Sets whether a restored keyspace runs no timers, workflows, messages and outside calls until
     /// [`Admin::resume_keyspace`](raft_kv_client::Admin::resume_keyspace). It serves clients meanwhile. By default
-    /// only [`replace`](crate::replace) pauses it. This requires feature level 6.
+    /// only [`replace`](crate::replace) and [`FromHistory`](crate::FromHistory) pause it. This requires feature level 6.
     pub fn paused(mut self, is_paused: bool) -> Self {
         self.is_paused = is_paused;
         self
@@ -156,6 +158,18 @@ impl Options {
     pub fn on_warning(mut self, warner: impl Fn(&str) + Send + Sync + 'static) -> Self {
         self.warner = Some(Arc::new(warner));
         self
+    }
+
+    /// Reports facts that a person should know before the cluster is changed, such as the time of a moment.
+    pub fn on_notice(mut self, notifier: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        self.notifier = Some(Arc::new(notifier));
+        self
+    }
+
+    pub(crate) fn notify(&self, notice: &str) {
+        if let Some(notifier) = &self.notifier {
+            notifier(notice);
+        }
     }
 
     pub(crate) fn warn(&self, warning: &str) {

@@ -1,4 +1,5 @@
-//! Restoring a backup into a new or empty keyspace. For one with data, see `in_place`.
+//! Restoring a backup into a new or empty keyspace. For one with data, see `in_place`; for a moment of
+//! history, `from_history`.
 //!
 //! 1. The files are verified, and the cluster must check users if the source did. The keyspace is created closed if need be (`keyspace`), and must have room (`fit`).
 //! 2. Each shard gets the plugin of its slots while it is empty, and is closed to clients (`prepare`).
@@ -10,6 +11,7 @@
 //! got, so running it again goes on from there.
 
 mod fit;
+mod from_history;
 mod in_place;
 mod keyspace;
 mod prepare;
@@ -38,6 +40,7 @@ use crate::{
     walk::{digests, slots_of, survey},
 };
 
+pub use from_history::FromHistory;
 pub use in_place::{Replaced, replace};
 
 /// Shards that take a step at once; a node flushes once for all that wait.

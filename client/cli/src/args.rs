@@ -206,7 +206,7 @@ impl Command {
                         | BackupCommand::Compare { .. }
                 )
             )
-            || matches!(self, Self::Restore(restore) if !restore.abort)
+            || matches!(self, Self::Restore(restore) if restore.dir.is_some() || restore.from_keyspace.is_some())
     }
 
     /// Whether it is about the objects of a whole keyspace. This overrides [`Self::is_on_keys`].
@@ -401,13 +401,13 @@ pub enum Command {
     Auth(AuthCommand),
     /// Show the user that a node takes you for, and its roles.
     Whoami,
-    /// List or erase the earlier states of keyspaces that the nodes keep.
+    /// List, mark or erase the earlier states of keyspaces that the nodes keep.
     #[command(subcommand)]
     History(HistoryCommand),
     /// Create, list, verify and compare backups.
     #[command(subcommand)]
     Backup(BackupCommand),
-    /// Restore a backup into a new or empty keyspace, or with --replace over its data, or go on with an unfinished restore.
+    /// Restore a backup or a moment of history into a new or empty keyspace, or with --replace over its data, or go on with an unfinished restore.
     Restore(Restore),
     /// Print keys, values and TTLs as JSON lines.
     Export(Export),

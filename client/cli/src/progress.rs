@@ -61,6 +61,11 @@ impl Progress {
         self.0.suspend(|| to_stderr(&format_args!("warning: {}", escape(message))));
     }
 
+    /// Writes a fact to stderr, on a line of its own.
+    pub fn note(&self, message: &str) {
+        self.0.suspend(|| to_stderr(&escape(message)));
+    }
+
     /// A function that warns of the failures which a command outlasts.
     pub fn retry_warner(&self) -> impl Fn(&Error) + use<> {
         let (progress, warned) = (self.clone(), Mutex::new(None::<Instant>));

@@ -50,6 +50,8 @@ impl Remote {
         let options = Options::new().rate(rate.bytes_per_second.unwrap_or(0));
         // With JSON too: a script must not miss lowered replication.
         let options = options.on_warning(move |warning| stderr.warn(warning));
+        let notes = self.progress.clone();
+        let options = options.on_notice(move |notice| notes.note(notice));
         let options = options.on_progress(move |progress| {
             let (stage, size) = (progress.stage, text::size(progress.bytes));
             spinner.say(match progress.percent {

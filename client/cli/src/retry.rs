@@ -176,7 +176,7 @@ fn effect_of(command: &Command) -> Effect {
         | Command::Cluster(ClusterCommand::Level) => Effect::Reads,
         Command::Lock(_)
         | Command::Auth(_)
-        | Command::History(HistoryCommand::Purge { .. })
+        | Command::History(HistoryCommand::Mark | HistoryCommand::Purge { .. })
         | Command::Restore(_)
         | Command::Import(_)
         | Command::LogLevel(_)

@@ -1,17 +1,12 @@
 //! The commands that back up, restore, export and import.
 
-use std::{
-    ffi::OsString,
-    num::NonZeroUsize,
-    path::PathBuf,
-    time::{Duration, SystemTime},
-};
+use std::{ffi::OsString, num::NonZeroUsize, path::PathBuf, time::Duration};
 
-use clap::{Subcommand, ValueEnum};
+use clap::{ArgGroup, Subcommand, ValueEnum};
 use raft_kv_backup::{ImportFormat, MAX_PAUSE};
 use raft_kv_client::{Before, variables::unless_empty};
 
-use super::history::{TIME_EXPECTED, before};
+use super::history::before;
 
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
@@ -95,10 +90,11 @@ pub struct Access {
 }
 
 #[derive(Debug, clap::Args)]
+#[command(group(ArgGroup::new("writes_files").args(["replace", "from_keyspace"]).multiple(true)))]
 pub struct Restore {
     /// The backup's folder, or `s3://BUCKET/PREFIX`. Without --keyspace, it goes to the keyspace that
-    /// it was taken of.
-    #[arg(required_unless_present = "abort")]
+    /// it was taken of. Leave it out to restore from history.
+    #[arg(required_unless_present_any = ["abort", "before"])]
     pub dir: Option<PathBuf>,
     /// End an unfinished restore instead: remove its data and open the empty keyspace, or after --replace open it unchanged.
     #[arg(long, conflicts_with = "dir")]
@@ -109,12 +105,19 @@ pub struct Restore {
     /// Save the replaced data in this new folder, or `s3://BUCKET/PREFIX` (default: ./KEYSPACE.replaced-TIME).
     #[arg(long, value_name = "DIR", requires = "replace")]
     pub save_to: Option<PathBuf>,
-    /// Encrypt the saved data to the public keys of age in this file (default: those of --identity, if the backup is encrypted).
-    #[arg(long, value_name = "FILE", requires = "replace")]
+    /// Encrypt the saved data, and a moment's files, to the public keys of age in this file (default: those of --identity, if the backup is encrypted).
+    #[arg(long, value_name = "FILE", requires = "writes_files")]
     pub recipients: Option<PathBuf>,
-    /// Restore the newest backup of one moment below the folder from before this time: 2026-05-04T09:30:00Z, 2h (ago), or now.
-    #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "abort")]
-    pub before: Option<SystemTime>,
+    /// Restore the last moment of history, or the newest backup of one moment below the folder, from before this time: 2026-05-04T09:30:00Z, 2h (ago), or now.
+    #[arg(long, value_name = "TIME", value_parser = before, conflicts_with = "abort")]
+    pub before: Option<Before>,
+    /// Take the moment from the history of this keyspace, which may be deleted. The copy in --keyspace is paused until `keyspace resume`.
+    #[arg(long, value_name = "NAME", requires = "before")]
+    #[arg(conflicts_with_all = ["dir", "abort", "users", "only_users"])]
+    pub from_keyspace: Option<String>,
+    /// Keep a moment's files below this folder, or `s3://BUCKET/PREFIX`, until it is restored (default: the working directory).
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["dir", "abort"])]
+    pub work_dir: Option<PathBuf>,
     /// Let --before also choose a backup that is not one moment.
     #[arg(long, requires = "before")]
     pub any_moment: bool,
@@ -224,15 +227,6 @@ fn count(text: &str) -> Result<NonZeroUsize, &'static str> {
 fn pause(text: &str) -> Result<Duration, &'static str> {
     let pause = super::ttl(text).ok().filter(|pause| *pause <= MAX_PAUSE);
     pause.ok_or("expected a duration from 1ms to 1s; for none, use --no-pause")
-}
-
-fn time(text: &str) -> Result<SystemTime, &'static str> {
-    let ago = if text == "now" { Ok(Duration::ZERO) } else { super::ttl(text) };
-    let time = match ago {
-        Ok(ago) => SystemTime::now().checked_sub(ago),
-        Err(_) => text.parse::<chrono::DateTime<chrono::FixedOffset>>().ok().map(SystemTime::from),
-    };
-    time.ok_or(TIME_EXPECTED)
 }
 
 fn bytes(text: &str) -> Result<u64, String> {

@@ -9,6 +9,8 @@ use raft_kv_client::Before;
 pub enum HistoryCommand {
     /// List the times that a keyspace can go back to, with its plugins and the gaps.
     List,
+    /// Keep a keyspace's present state as a moment, and print its time for --before.
+    Mark,
     /// Erase the history of all keyspaces, and the deleted data in the nodes' databases.
     ///
     /// A node that is down erases its history when it returns. The exit code is 3 until every node
@@ -29,7 +31,7 @@ pub(super) fn before(text: &str) -> Result<Before, &'static str> {
     time.map(Before::from).or_else(|_| super::ttl(text).map(Before::Age)).map_err(|_| TIME_EXPECTED)
 }
 
-pub(super) const TIME_EXPECTED: &str = "expected a time with seconds and a zone, such as \
+const TIME_EXPECTED: &str = "expected a time with seconds and a zone, such as \
     2026-05-04T09:30:00Z or 2026-05-04T11:30:00+02:00; an age, such as 2h; or now";
 
 #[cfg(test)]

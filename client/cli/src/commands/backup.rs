@@ -1,5 +1,6 @@
 //! Commands that back up and restore.
 
+mod from_history;
 mod list;
 mod replace;
 mod schedule;
@@ -125,9 +126,7 @@ async fn back_up(
     let (dir, base) = (&create.dir, create.base.as_deref());
     if let Some(before) = create.before {
         let manifest = Box::pin(backup::create_before(&client, dir, base, before, options)).await?;
-        let (text, object) = created(&manifest, base.is_some());
-        let time = raft_kv_text::rfc3339_millis(manifest.created_unix_ms);
-        return Ok(vec![(format!("{text}history   the state of {time}\n"), object)]);
+        return Ok(vec![with_moment(created(&manifest, base.is_some()), &manifest)]);
     }
     let summaries =
         |all: &[Manifest]| Vec::from_iter(all.iter().map(|one| created(one, base.is_some())));
@@ -153,13 +152,25 @@ pub async fn restore(remote: &Remote, printer: &mut Printer, restore: Restore) -
         Some(file) => options.recipients(Recipients::read(file)?),
         None => options,
     };
-    let Some(dir) = restore.dir.filter(|_| !restore.abort) else {
+    if restore.abort {
         return abort_restore(remote, printer, &client, &options).await;
+    }
+    let dir = match (&restore.dir, restore.before) {
+        (Some(dir), _) => dir,
+        (None, Some(before)) => {
+            let restored = from_history::restore(remote, &client, (&restore, before), &options);
+            let summary = Box::pin(restored).await?;
+            return print_backups(printer, vec![summary]);
+        }
+        (None, None) => {
+            let message = "name a backup's folder, or a time of history with --before";
+            return Err(Failure::BadUsage(message.to_owned()));
+        }
     };
-    super::etcd::refuse_snapshot(&dir)?;
+    super::etcd::refuse_snapshot(dir)?;
     let found = match restore.before {
-        Some(time) => newest_before(printer, (time, restore.any_moment), &dir, &options).await?,
-        None => backup::describe(&dir, &options).await?,
+        Some(time) => newest_before(printer, (time, restore.any_moment), dir, &options).await?,
+        None => backup::describe(dir, &options).await?,
     };
     let dir = found.path.clone();
     if restore.replace {
@@ -280,6 +291,12 @@ fn created(manifest: &Manifest, has_base: bool) -> Summary {
         true => summary(manifest, &format!("is complete, {unchanged} of its shards unchanged")),
         false => summary(manifest, "is complete"),
     }
+}
+
+/// Adds the time of a backup that was made from history.
+fn with_moment((text, object): Summary, manifest: &Manifest) -> Summary {
+    let time = raft_kv_text::rfc3339_millis(manifest.created_unix_ms);
+    (format!("{text}history   the state of {time}\n"), object)
 }
 
 fn summary(manifest: &Manifest, outcome: &str) -> Summary {

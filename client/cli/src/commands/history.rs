@@ -1,8 +1,9 @@
-//! Commands that list and erase history.
+//! Commands that list, mark and erase history.
 
 use std::time::{Duration, Instant};
 
 use raft_kv_client::{HistorySpan, PurgingNode};
+use raft_kv_text::rfc3339_millis;
 use serde_json::{Value, json};
 
 use crate::{Failure, Printer, Remote, Result, args::HistoryCommand, json, text};
@@ -13,6 +14,7 @@ const PURGED_WITHIN: Duration = Duration::from_secs(600);
 pub async fn history(remote: &Remote, printer: &mut Printer, command: HistoryCommand) -> Result {
     match command {
         HistoryCommand::List => list(remote, printer).await,
+        HistoryCommand::Mark => mark(remote, printer).await,
         HistoryCommand::Purge { force } => purge(remote, printer, force).await,
     }
 }
@@ -30,6 +32,11 @@ async fn list(remote: &Remote, printer: &mut Printer) -> Result {
         "missing_nodes": listed.missing_nodes,
     });
     printer.print(&text::history::spans(&listed), [object])
+}
+
+async fn mark(remote: &Remote, printer: &mut Printer) -> Result {
+    let unix_ms = remote.admin().await?.mark_history(None).await?;
+    printer.print(&format!("{}\n", rfc3339_millis(unix_ms)), [json!({ "unix_ms": unix_ms })])
 }
 
 fn span_object(span: &HistorySpan) -> Value {

@@ -24,6 +24,7 @@ impl Need {
         match command {
             Command::Backup(_) => Need::Whole("backup", Role::Backup),
             Command::History(HistoryCommand::List) => Need::Whole("history list", Role::Backup),
+            Command::History(HistoryCommand::Mark) => Need::Whole("history mark", Role::Backup),
             Command::Restore(_) => Need::Whole("restore", Role::Admin),
             Command::Plugin(crate::args::PluginCommand::Rows(_)) => {
                 Need::Whole("plugin rows", Role::Backup)

@@ -308,6 +308,7 @@ impl KeyspaceFront {
             closed_for_restore: Some(is_closed),
             paused: is_paused,
             replacing: is_held || unfinished.is_some(),
+            replacing_with: copy.replacement(keyspace.id).map(|it| format!("{:016x}", it.backup)),
             events: entry.events.name(),
             running: running.iter().map(|id| plugin_of(&self.machine, copy, id)).collect(),
             warnings: closed

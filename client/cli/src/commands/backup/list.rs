@@ -6,7 +6,7 @@ use std::{
 };
 
 use raft_kv_backup::{self as backup, Listed, Options, State};
-use raft_kv_client::duration;
+use raft_kv_client::{Before, duration};
 use serde_json::{Value, json};
 
 use super::{listed, utc};
@@ -34,11 +34,17 @@ pub async fn list_backups(
 
 pub async fn newest_before(
     printer: &Printer,
-    (time, any_moment): (SystemTime, bool),
+    (before, any_moment): (Before, bool),
     dir: &Path,
     options: &Options,
 ) -> Result<Listed> {
-    let (mut all, time) = (backup::list(dir, options).await?, unix_ms(time));
+    // Backups have the times of their clients' clocks.
+    let time = match before {
+        Before::Now => unix_ms(SystemTime::now()),
+        Before::Age(age) => SystemTime::now().checked_sub(age).map_or(0, unix_ms),
+        Before::UnixMs(time) => time,
+    };
+    let mut all = backup::list(dir, options).await?;
     warn_of_unusable(printer, &all);
     all.retain(|one| one.state == State::Complete && one.until_unix_ms <= time);
     let latest_ms = all.last().map_or(0, |one| one.created_unix_ms);

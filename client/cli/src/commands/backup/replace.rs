@@ -35,7 +35,12 @@ pub(super) async fn replace(
     let Replaced { manifest, saved, .. } =
         Box::pin(backup::replace(client, &found.path, &save_to, options)).await?;
     let name = manifest.destination(client);
-    let (mut text, mut object) = placed(remote, &manifest, "is restored");
+    Ok(paused(with_saved(placed(remote, &manifest, "is restored"), name, saved), name))
+}
+
+/// Adds an empty line, and the way back if a state was saved.
+pub(super) fn with_saved(summary: Summary, name: &str, saved: Option<PathBuf>) -> Summary {
+    let (mut text, mut object) = summary;
     text.push('\n');
     if let Some(saved) = saved.map(|saved| saved.to_string_lossy().into_owned()) {
         text += &format!(
@@ -45,17 +50,22 @@ pub(super) async fn replace(
         );
         object["saved"] = saved.into();
     }
+    (text, object)
+}
+
+/// Adds how to end the pause of a restored keyspace.
+pub(super) fn paused((mut text, mut object): Summary, name: &str) -> Summary {
     text += &format!(
         "keyspace {name} serves, and is paused; to run its timers, workflows, messages and outside \
          calls:\n  raft-kv-client keyspace resume {name}\n\
          TTLs and leases are not paused: those that have ended since the backup end again\n"
     );
     object["paused"] = true.into();
-    Ok((text, object))
+    (text, object)
 }
 
 /// A folder in the working directory. The name of a keyspace in a backup's outline may be anything.
-fn default_folder(keyspace: &str) -> PathBuf {
+pub(super) fn default_folder(keyspace: &str) -> PathBuf {
     let now = utc(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
     let keyspace = keyspace.replace(['/', '.', ':'], "");
     format!("{keyspace}.replaced-{}", now.replace(['-', ':'], "")).into()

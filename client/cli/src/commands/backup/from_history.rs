@@ -1,0 +1,45 @@
+//! `restore --before` without a backup's folder.
+
+use std::path::Path;
+
+use raft_kv_backup::{FromHistory, Options};
+use raft_kv_client::{Before, RaftKVClient};
+
+use super::{
+    Summary, placed,
+    replace::{default_folder, paused, with_saved},
+    with_moment,
+};
+use crate::{Failure, Remote, Result, args::Restore};
+
+pub(super) async fn restore(
+    remote: &Remote,
+    client: &RaftKVClient,
+    (restore, before): (&Restore, Before),
+    options: &Options,
+) -> Result<Summary> {
+    let past = FromHistory::new(before, restore.work_dir.as_deref().unwrap_or(Path::new(".")));
+    let past = match &restore.from_keyspace {
+        Some(name) if remote.keyspace.is_some() => past.keyspace(name),
+        None if restore.replace => past,
+        _ => {
+            let message = "a restore from history needs --replace to put this keyspace back, or \
+                           --keyspace COPY with --from-keyspace NAME for a copy; for a series of \
+                           backups, name its folder";
+            return Err(Failure::BadUsage(message.to_owned()));
+        }
+    };
+    let name = match &remote.keyspace {
+        Some(name) => name.clone(),
+        None => client.current_keyspace().await?.name,
+    };
+    let (manifest, saved) = if restore.replace {
+        let save_to = restore.save_to.clone().unwrap_or_else(|| default_folder(&name));
+        let replaced = past.replace(client, &save_to, options).await?;
+        (replaced.manifest, replaced.saved)
+    } else {
+        (past.restore(client, options).await?, None)
+    };
+    let summary = with_moment(placed(remote, &manifest, "is restored"), &manifest);
+    Ok(paused(with_saved(summary, &name, saved), &name))
+}
