@@ -49,6 +49,7 @@ run_pages! {
     the_examples_of_addresses_work: "docs/addresses.md",
     the_examples_of_the_command_line_work: "docs/command-line.md",
     the_examples_of_backups_work: "docs/operate/backup.md",
+    a_mistake_is_undone_by_the_words_of_its_page: "docs/operate/undo.md",
     a_lost_majority_is_recovered_by_the_words_of_its_page: "docs/operate/disaster.md",
     the_examples_of_etcd_work: "docs/etcd.md",
     the_examples_of_health_work: "docs/health.md",

@@ -1,16 +1,33 @@
-//! History: the earlier states that the nodes keep, and backups of them.
+//! History: the earlier states that the nodes keep, and their backups and restores.
 
 mod moments;
 mod oracle;
 mod purge;
+mod undo;
 
 use std::fs;
 
 use raft_kv_backup::{Manifest, Options};
 use raft_kv_client::{Before, NewKeyspace, RaftKVClient};
-use raft_kv_tests::{Node, eventually};
+use raft_kv_tests::{Node, cli, eventually};
 
 use crate::support::OVER_WITHIN;
+
+/// Runs a command line, in which `~` is the node's folder. Returns its stdout and stderr.
+#[track_caller]
+fn run(node: &Node, line: &str, code: i32) -> String {
+    let folder = node.folder().to_str().unwrap();
+    let ran = cli::run(&node.endpoint(), line.split(' ').map(|word| word.replace('~', folder)));
+    assert_eq!(ran.code, code, "{line}: {ran:?}");
+    ran.text() + &ran.stderr
+}
+
+/// The word after some others.
+#[track_caller]
+fn word_after<'a>(text: &'a str, words: &str) -> &'a str {
+    let rest = text.split_once(words).unwrap_or_else(|| panic!("no {words:?} in {text}")).1;
+    rest.split_whitespace().next().unwrap()
+}
 
 /// Takes a moment of the client's keyspace, and returns its time. A node that has just started has no point yet.
 async fn mark(client: &RaftKVClient) -> u64 {

@@ -2,8 +2,8 @@
 
 use std::{fs, path::Path, pin::pin, time::Duration};
 
-use raft_kv_backup::{Options, Replaced, Stage, abort_restore, replace};
-use raft_kv_client::{Error, RaftKVClient, WatchOptions};
+use raft_kv_backup::{FromHistory, Options, Replaced, Stage, abort_restore, replace};
+use raft_kv_client::{Before, Error, RaftKVClient, WatchOptions};
 use raft_kv_tests::{
     cli,
     prefix::{Sequence, check_prefix},
@@ -96,6 +96,29 @@ async fn a_repeated_command_finishes_after_a_crash_at_any_step_and_keeps_the_sav
         restore(&copy, &small.folder(used)).await.unwrap();
         assert_eq!(copy.get("later").await.unwrap().unwrap(), name);
         assert_eq!(seen(&copy).await, wanted, "{name}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_restore_from_history_finishes_with_its_first_moment_even_after_a_purge() {
+    let small = Small::new().await;
+    let (client, work, options) = (&small.client, small.folder("work"), Options::new());
+    let (wanted, past) = (seen(client).await, FromHistory::new(Before::Now, &work));
+    for (name, stage, percent) in [("saving", Stage::Reading, 1), ("writing", Stage::Writing, 30)] {
+        let (watched, save_to) = (Watched::new(0), small.folder(name));
+        let mut first = Box::pin(past.replace(client, &save_to, &watched.options));
+        // The moment is read before that.
+        watched.run_until(first.as_mut(), Stage::Preparing, 0).await;
+        watched.run_until(first, stage, percent).await;
+        let elsewhere = FromHistory::new(Before::Now, small.folder("elsewhere"));
+        let refusal = elsewhere.replace(client, &save_to, &options).await.unwrap_err();
+        assert!(refusal.to_string().contains("give an exact time"), "{refusal}");
+        if stage == Stage::Writing {
+            client.admin().purge_history(None).await.unwrap();
+        }
+        past.replace(client, &save_to, &options).await.unwrap();
+        assert_eq!(seen(client).await, wanted, "{name}");
+        assert_eq!(fs::read_dir(&work).unwrap().count(), 0, "{name}");
     }
 }
 

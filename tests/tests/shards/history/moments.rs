@@ -4,26 +4,10 @@ use std::collections::BTreeMap;
 
 use raft_kv_backup::{Moment, Options};
 use raft_kv_client::{Before, RaftKVClient};
-use raft_kv_tests::{Node, NodeOptions, cli, eventually, wait_for};
+use raft_kv_tests::{NodeOptions, eventually, wait_for};
 
-use super::{backup_before, has_point, mark, open_shop};
+use super::{backup_before, has_point, mark, open_shop, run, word_after};
 use crate::support::{Data, OVER_WITHIN, SLOTS, three_nodes};
-
-/// Runs a command line, in which `~` is the node's folder. Returns its stdout and stderr.
-#[track_caller]
-fn run(node: &Node, line: &str, code: i32) -> String {
-    let folder = node.folder().to_str().unwrap();
-    let ran = cli::run(&node.endpoint(), line.split(' ').map(|word| word.replace('~', folder)));
-    assert_eq!(ran.code, code, "{line}: {ran:?}");
-    ran.text() + &ran.stderr
-}
-
-/// The word after some others.
-#[track_caller]
-fn word_after<'a>(text: &'a str, words: &str) -> &'a str {
-    let rest = text.split_once(words).unwrap_or_else(|| panic!("no {words:?} in {text}")).1;
-    rest.split_whitespace().next().unwrap()
-}
 
 async fn newest_moment(client: &RaftKVClient) -> u64 {
     client.admin().history(None).await.unwrap().spans.last().unwrap().to_unix_ms
