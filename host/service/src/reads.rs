@@ -48,7 +48,7 @@ pub(super) use recall::{Reach, is_lasting};
 
 /// More queries than these are a long read.
 const INLINE_QUERIES: usize = 512;
-/// A read that waits for this node's replica looks this often whether the replica is avoided.
+/// A read that waits for this node's replica looks this often whether the replica still serves.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Reads shards, at this node's replica or another's. See the module.
@@ -431,12 +431,29 @@ impl Reads {
         self.await_confirmation(route, options, ask).await
     }
 
-    /// Waits for Raft's answer. A read at a replica that has begun to lag is routed again.
+    /// The check of a request that waits for this node's replica. It fails once other nodes answer in the replica's
+    /// place, and the request is then routed again. A replica that is halted or parked already gives its own reason.
+    fn still_here(&self, route: &ShardRoute) -> impl Fn() -> Result<(), ServiceError> {
+        let was_stopped = self.raft.is_halted_or_parked(route.group);
+        move || {
+            let has_left = match was_stopped {
+                true => self.routing.leaves_to_leader(route.group),
+                false => self.routing.is_elsewhere(route),
+            };
+            match has_left {
+                true => Err(ServiceError::of_rejection(Rejection::SlotNotOwned, &route.name)),
+                false => Ok(()),
+            }
+        }
+    }
+
+    /// Waits for Raft's answer, as long as `still_here` passes.
     async fn confirmation<T>(
         &self,
         route: &ShardRoute,
         mut answer: oneshot::Receiver<Result<T, RequestError>>,
         deadline: Instant,
+        still_here: &impl Fn() -> Result<(), ServiceError>,
     ) -> Result<Result<T, RequestError>, ServiceError> {
         loop {
             let until = deadline.min(Instant::now() + LOOK_EVERY);
@@ -454,9 +471,7 @@ impl Reads {
                     reason,
                 });
             }
-            if self.routing.leaves_to_leader(route.group) {
-                return Err(ServiceError::of_rejection(Rejection::SlotNotOwned, &route.name));
-            }
+            still_here()?;
         }
     }
 
@@ -472,7 +487,7 @@ impl Reads {
             return Err(self.routing.request_error(RequestError::NotLeader { leader }, route));
         }
         let deadline = self.admission.deadline(options);
-        let mut pauses = backoff();
+        let (mut pauses, still_here) = (backoff(), self.still_here(route));
         loop {
             let (sender, receiver) = oneshot::channel();
             // The receiver may have given up.
@@ -481,28 +496,33 @@ impl Reads {
                 yield_now().await;
                 drop(question);
             }
-            match self.confirmation(route, receiver, deadline).await? {
-                Ok(_) => return Ok(()),
+            let Err(error) = self.confirmation(route, receiver, deadline, &still_here).await?
+            else {
+                return Ok(());
+            };
+            // A node that counts as down hears no leader, so its replica would refuse until the deadline.
+            still_here()?;
+            match error {
                 // Wait for a new leader.
-                Err(RequestError::NotLeader { .. }) if !options.direct => pauses.wait().await,
+                RequestError::NotLeader { .. } if !options.direct => pauses.wait().await,
                 // The replica went away meanwhile.
-                Err(RequestError::Unavailable(_)) if self.machine.shard(route.group).is_none() => {
+                RequestError::Unavailable(_) if self.machine.shard(route.group).is_none() => {
                     return Err(ServiceError::of_rejection(Rejection::SlotNotOwned, &route.name));
                 }
                 // The replica is suspended, or being removed: its group is gone, its data not yet.
-                Err(error @ RequestError::Unavailable(_)) if !self.routing.is_halted(route) => {
+                RequestError::Unavailable(_) if !self.routing.is_halted(route) => {
                     if !pause_for_retry(&mut pauses, deadline).await {
                         return Err(self.routing.request_error(error, route));
                     }
                 }
                 // A read has no effect, so it can be retried elsewhere.
-                Err(RequestError::Stopping) => {
+                RequestError::Stopping => {
                     return Err(ServiceError::ShardUnavailable {
                         shard: route.name.to_string(),
                         reason: RequestError::Stopping.to_string(),
                     });
                 }
-                Err(error) => return Err(self.routing.request_error(error, route)),
+                _ => return Err(self.routing.request_error(error, route)),
             }
             if Instant::now() >= deadline {
                 let none = RequestError::NotLeader { leader: None };

@@ -68,6 +68,21 @@ async fn a_write_ends_with_its_hung_leader_which_counts_as_down() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_goes_on_at_the_leader_when_its_node_comes_to_count_as_down() {
+    let mut cluster = one_shard().create();
+    let disks = [0, 1, 2].map(|place| BadDisk::of(cluster.node_mut(place)));
+    start(&mut cluster);
+    cluster.stop_balancer();
+    let leader = cluster.leader_of("shard_0").await;
+    let follower = (leader + 1) % 3;
+    disks[follower].hang();
+    wait_for_put(&cluster, leader);
+    let answer = cluster.request(follower, "GET", "/kv/k", "");
+    disks[follower].heal();
+    assert_eq!(answer.text(), "v");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_node_is_left_out_until_the_majority_needs_it() {
     let mut cluster = one_shard().create();
     let file = cluster.node(2).folder().join("full.toml");

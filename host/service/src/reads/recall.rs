@@ -130,11 +130,13 @@ impl Reads {
         route: &ShardRoute,
         options: CallOptions,
     ) -> Result<(), ServiceError> {
+        let still_here = self.still_here(route);
         // The barrier queues behind the proposals that the worker has not taken yet.
         self.read_barrier(route, options).await?;
         let last = || self.raft.log_state(route.group).map_or(0, |log| log.last.index.0);
         let (goal, mut pauses) = (last(), backoff());
         while self.raft.status(route.group).is_some_and(|now| now.applied.0 < goal.min(last())) {
+            still_here()?;
             if !pause_for_retry(&mut pauses, self.admission.deadline(options)).await {
                 return Err(unavailable(route, "earlier writes are still being applied"));
             }
