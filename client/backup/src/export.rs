@@ -58,14 +58,40 @@ fn write_line(lines: &mut Vec<u8>, pair: &KeyValue, export: Option<String>, now_
     lines.push(b'\n');
 }
 
+/// Turns the pairs of one export into its lines.
+#[doc(hidden)]
+#[derive(Default)]
+pub struct ExportLines {
+    /// The latest pair, until it is known whether it is the last.
+    held: Option<KeyValue>,
+    written_lines: u64,
+}
+
+impl ExportLines {
+    /// Takes a pair, and appends the line of the one before it. A TTL counts from `now_ms`.
+    pub fn push(&mut self, lines: &mut Vec<u8>, pair: KeyValue, now_ms: u64) {
+        if let Some(earlier) = self.held.replace(pair) {
+            let mark = (self.written_lines == 0).then(|| BEGIN.to_owned());
+            write_line(lines, &earlier, mark, now_ms);
+            self.written_lines += 1;
+        }
+    }
+
+    /// Appends the last line, once.
+    pub fn finish(&mut self, lines: &mut Vec<u8>, now_ms: u64) {
+        if let Some(last) = self.held.take() {
+            let count = self.written_lines + 1;
+            write_line(lines, &last, (count > 1).then(|| format!("{END}{count}")), now_ms);
+        }
+    }
+}
+
 /// The keys with a prefix as JSON lines, in byte order, as they all were at one moment.
 pub struct Export {
     options: Options,
     pace: TokenBucket,
     pages: ScanPages,
-    /// The latest pair, until it is known whether it is the last.
-    held: Option<KeyValue>,
-    written_lines: u64,
+    lines: ExportLines,
     bytes: u64,
 }
 
@@ -76,8 +102,7 @@ impl Export {
             pages: client.scan(prefix).at_one_moment(),
             options: options.clone(),
             pace: options.pace(),
-            held: None,
-            written_lines: 0,
+            lines: ExportLines::default(),
             bytes: 0,
         }
     }
@@ -91,21 +116,14 @@ impl Export {
         let mut lines = Vec::new();
         while lines.is_empty() {
             let Some(page) = self.next_page().await? else {
-                let Some(last) = self.held.take() else { return Ok(None) };
-                let count = self.written_lines + 1;
-                let mark = (count > 1).then(|| format!("{END}{count}"));
-                write_line(&mut lines, &last, mark, now_unix_ms());
-                break;
+                self.lines.finish(&mut lines, now_unix_ms());
+                return Ok((!lines.is_empty()).then_some(lines));
             };
             let bytes: usize = page.iter().map(|pair| pair.key.len() + pair.value.len()).sum();
             wait_until(self.pace.reserve(bytes, Instant::now())).await;
             let now_ms = now_unix_ms();
             for pair in page {
-                if let Some(earlier) = self.held.replace(pair) {
-                    let mark = (self.written_lines == 0).then(|| BEGIN.to_owned());
-                    write_line(&mut lines, &earlier, mark, now_ms);
-                    self.written_lines += 1;
-                }
+                self.lines.push(&mut lines, pair, now_ms);
             }
             self.bytes += bytes as u64;
             self.options.report(Stage::Reading, self.bytes, (0, 0));

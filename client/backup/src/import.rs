@@ -41,6 +41,7 @@ const BATCH_BYTES: usize = 1 << 20;
 pub struct Import {
     format: Option<ImportFormat>,
     lease_ttl: Option<Duration>,
+    if_absent: bool,
 }
 
 impl Import {
@@ -61,6 +62,13 @@ impl Import {
         self
     }
 
+    /// Sets whether keys that exist are kept. The first record of a key then wins, and one whose deadline has
+    /// passed changes nothing.
+    pub fn if_absent(mut self, if_absent: bool) -> Self {
+        self.if_absent = if_absent;
+        self
+    }
+
     /// Puts the records in their order, and replaces keys that exist. A TTL counts from the put,
     /// unless the record has a deadline. If that has passed, the key is removed.
     ///
@@ -74,12 +82,13 @@ impl Import {
         input: impl AsyncRead + Unpin,
         options: &Options,
     ) -> Result<Imported, Box<Stopped>> {
-        let mut sender = Sender::new(client, options);
+        let mut sender = Sender::new(client, self.if_absent, options);
         let mut reading = Reading::start(input, self);
         while let Some(batch) = reading.next_batch().await {
             sender.send(&batch).await?;
         }
-        reading.finish().await.map_err(|fault| sender.stop(fault))
+        let imported = reading.finish().await.map_err(|fault| sender.stop(fault))?;
+        Ok(Imported { kept_keys: sender.kept_keys, ..imported })
     }
 
     /// [`Import::run`] for an input that can be read twice, from its present position. It is checked first.

@@ -62,7 +62,7 @@ mod writer;
 pub use create::{create, create_before};
 pub use cut::{Consistency, MAX_PAUSE};
 pub use error::{Error, Result};
-pub use export::Export;
+pub use export::{Export, ExportLines};
 pub use import::{Ambiguity, Cause, Import, ImportFormat, Imported, Place, Span, Stopped, import};
 pub use keys::{Identities, Recipients};
 pub use list::{Listed, State, describe, list, verify_stored};

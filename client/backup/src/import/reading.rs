@@ -100,7 +100,7 @@ impl Read for Feed {
 /// The records before a fault are passed on too.
 fn parse_in_batches(
     feed: Feed,
-    Import { format, lease_ttl }: Import,
+    Import { format, lease_ttl, .. }: Import,
     events: &mpsc::Sender<Event>,
 ) -> Result<Imported, Fault> {
     let send = |batch: Vec<Record>| match batch.last().map(|record| record.place) {

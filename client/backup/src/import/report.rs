@@ -35,6 +35,8 @@ pub struct Imported {
     pub flagged_keys: u64,
     /// Those of `keys` whose deadline had passed. They are removed instead of stored.
     pub expired_keys: u64,
+    /// Those of `keys` that existed and were left alone, with [`Import::if_absent`](crate::Import::if_absent).
+    pub kept_keys: u64,
     /// The lines of a CSV file that are a title, or a rule under the header.
     pub skipped_lines: u64,
     /// The columns of a CSV file whose content is not stored.

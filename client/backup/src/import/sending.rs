@@ -5,7 +5,7 @@
 
 use std::{collections::HashSet, time::Instant};
 
-use raft_kv_client::{Error as ClientError, Operation, PutOptions, RaftKVClient};
+use raft_kv_client::{Error as ClientError, Operation, PutOptions, RaftKVClient, Version};
 use raft_kv_pacing::TokenBucket;
 
 use super::{
@@ -31,17 +31,19 @@ type Failure = (Option<Place>, ClientError);
 pub(super) struct Sender<'a> {
     client: &'a RaftKVClient,
     options: &'a Options,
+    if_absent: bool,
     pace: TokenBucket,
     /// The batches that are complete.
     written: Option<Span>,
     keys: u64,
     bytes: u64,
+    pub(super) kept_keys: u64,
 }
 
 impl<'a> Sender<'a> {
-    pub(super) fn new(client: &'a RaftKVClient, options: &'a Options) -> Self {
+    pub(super) fn new(client: &'a RaftKVClient, if_absent: bool, options: &'a Options) -> Self {
         let pace = options.pace();
-        Sender { client, options, pace, written: None, keys: 0, bytes: 0 }
+        Sender { client, options, if_absent, pace, written: None, keys: 0, bytes: 0, kept_keys: 0 }
     }
 
     pub(super) async fn send(&mut self, batch: &[Record]) -> Result<(), Box<Stopped>> {
@@ -61,7 +63,9 @@ impl<'a> Sender<'a> {
                 let (keys, cause) = (self.keys + more as u64, Cause::Cluster(error));
                 return Err(Box::new(Stopped { place, cause, keys, written, unknown }));
             }
-            reopen_successors(batch, &mut states);
+            if !self.if_absent {
+                reopen_successors(batch, &mut states);
+            }
         }
         self.written = spans(self.written, batch, &states, State::Written).pop();
         self.keys += batch.len() as u64;
@@ -80,18 +84,21 @@ impl<'a> Sender<'a> {
 
     /// Sends the records that are not known to be written. A refusal takes precedence over other
     /// errors.
-    async fn attempt(&self, batch: &[Record], states: &mut [State]) -> Result<(), Failure> {
+    async fn attempt(&mut self, batch: &[Record], states: &mut [State]) -> Result<(), Failure> {
         let open: Vec<usize> =
             (0..batch.len()).filter(|at| states[*at] != State::Written).collect();
         let now_ms = now_unix_ms();
-        let puts: Vec<Operation> = open.iter().map(|at| write_of(&batch[*at], now_ms)).collect();
+        let puts: Vec<Operation> =
+            open.iter().map(|at| write_of(&batch[*at], self.if_absent, now_ms)).collect();
         let (outcomes, is_answered) = match self.client.batch(puts).await {
             Ok(outcomes) => (outcomes, true),
             Err(error) => (vec![Err(error); open.len()], false),
         };
         let mut failure: Option<Failure> = None;
         for (at, outcome) in open.into_iter().zip(outcomes) {
-            let Err(error) = outcome else {
+            let is_kept = matches!(outcome, Err(ClientError::VersionMismatch { .. }));
+            self.kept_keys += u64::from(is_kept);
+            let Some(error) = outcome.err().filter(|_| !is_kept) else {
                 states[at] = State::Written;
                 continue;
             };
@@ -107,13 +114,17 @@ impl<'a> Sender<'a> {
     }
 }
 
-/// A record replaces its key, so one that has expired leaves none.
-fn write_of(record: &Record, now_ms: u64) -> Operation {
+/// A record replaces its key, so one that has expired leaves none. With `if_absent`, neither touches a key that exists.
+fn write_of(record: &Record, if_absent: bool, now_ms: u64) -> Operation {
+    let expected = if_absent.then_some(Version::ABSENT);
     let options = match record.ttl_at(now_ms) {
         None => PutOptions::new(),
-        Some(ttl) if ttl.is_zero() => return Operation::delete(&record.key),
+        Some(ttl) if ttl.is_zero() => {
+            return Operation::Delete { key: record.key.clone(), expected };
+        }
         Some(ttl) => PutOptions::new().ttl(ttl),
     };
+    let options = expected.into_iter().fold(options, PutOptions::if_version);
     Operation::Put { key: record.key.clone(), value: record.value.clone(), options }
 }
 
