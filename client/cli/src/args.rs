@@ -38,7 +38,7 @@ pub use cluster::{
     BalancerCommand, ClusterCommand, NodeCommand, OperationCommand, Replica, ShardChange,
     ShardCommand,
 };
-pub use history::HistoryCommand;
+pub use history::{Changes, HistoryCommand};
 pub use keyspace::{Config, CreateKeyspace, KeyspaceCommand, Quotas};
 pub use lock::Lock;
 pub use log_level::LogLevel;
@@ -291,7 +291,7 @@ pub enum Command {
     /// Each line has a key, a tab and a value, escaped as by `scan`. A key that does not exist is
     /// alone on its line.
     GetMany(Keys),
-    /// Delete a key.
+    /// Delete a key, or all keys with a prefix.
     #[command(alias = "del")]
     Delete {
         #[command(flatten)]
@@ -299,6 +299,8 @@ pub enum Command {
         /// Delete only if the key has this version.
         #[arg(long, value_name = "N")]
         if_version: Option<u64>,
+        #[command(flatten)]
+        by_prefix: ByPrefix,
     },
     /// Add to a counter and print the result; a missing key counts as 0.
     #[command(alias = "incr")]
@@ -401,7 +403,7 @@ pub enum Command {
     Auth(AuthCommand),
     /// Show the user that a node takes you for, and its roles.
     Whoami,
-    /// List, mark or erase the earlier states of keyspaces that the nodes keep.
+    /// List, compare, mark or erase the earlier states of keyspaces that the nodes keep.
     #[command(subcommand)]
     History(HistoryCommand),
     /// Create, list, verify and compare backups.
@@ -485,6 +487,20 @@ impl Key {
     pub fn bytes(self) -> Result<Vec<u8>, Failure> {
         decode(self.key, self.hex)
     }
+}
+
+// Each option names the conflicts: clap waives `requires` if the required option is in conflict.
+#[derive(Debug, clap::Args)]
+pub struct ByPrefix {
+    /// Delete all keys that begin with KEY, and print the command that brings them back from history.
+    #[arg(long, conflicts_with_all = ["hex", "if_version"])]
+    pub prefix: bool,
+    /// With --prefix: print the keys, and delete nothing.
+    #[arg(long, requires = "prefix", conflicts_with_all = ["hex", "if_version"])]
+    pub dry_run: bool,
+    /// Confirm that the empty prefix deletes all keys.
+    #[arg(long, requires = "prefix", conflicts_with_all = ["hex", "if_version"])]
+    pub force: bool,
 }
 
 #[derive(Debug, clap::Args)]

@@ -6,6 +6,7 @@ mod backup;
 mod certs;
 mod cluster;
 mod config;
+mod delete_prefix;
 mod etcd;
 mod history;
 mod inspect;
@@ -105,7 +106,10 @@ async fn dispatch(
             kv::put(remote, printer, key.bytes()?, payload(value, literal)?, options).await
         }
         Command::Get { key, stale } => kv::get(remote, printer, key.bytes()?, stale).await,
-        Command::Delete { key, if_version } => {
+        Command::Delete { key, by_prefix, .. } if by_prefix.prefix => {
+            delete_prefix::delete_prefix(remote, printer, &key.bytes()?, by_prefix).await
+        }
+        Command::Delete { key, if_version, .. } => {
             kv::delete(remote, printer, key.bytes()?, if_version).await
         }
         Command::Increment { key, by, ttl } => {

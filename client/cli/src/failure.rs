@@ -102,6 +102,8 @@ pub enum Failure {
     /// `file` is named if its content is at fault.
     #[error("{}{stopped}", .file.as_ref().map(|file| format!("{file}: ")).unwrap_or_default())]
     Import { stopped: Box<Stopped>, file: Option<String> },
+    #[error("cannot use a temporary file: set TMPDIR to a folder with more room")]
+    TemporaryFile(#[source] io::Error),
     #[error("cannot write to stdout")]
     Output(#[from] io::Error),
     #[error("cannot write to stdout, so the output is incomplete")]
@@ -151,6 +153,7 @@ impl Failure {
                 (Exit::NotServed, "still_running")
             }
             Self::Output(_) | Self::Cut(_) => (Exit::NotServed, "output_failed"),
+            Self::TemporaryFile(_) => (Exit::NotServed, "file_failed"),
             Self::Unconfirmed(_) => (Exit::NotServed, "unconfirmed"),
             Self::OtherPlugin(_) => (Exit::NotServed, "other_plugin"),
             Self::NotStopped { was_lost: false, .. } => (Exit::NotServed, "still_running"),

@@ -14,6 +14,8 @@ mod printer;
 mod progress;
 mod remote;
 mod retry;
+mod sorter;
+mod stored;
 mod text;
 mod top;
 

@@ -22,6 +22,13 @@ impl Printer {
         }
     }
 
+    /// Tells people a fact beside the results, on stderr.
+    pub fn note(&self, message: &str) {
+        if self.output == Output::Text {
+            self.progress.note(message);
+        }
+    }
+
     /// Writes an answer: text, or JSON objects on a line each.
     pub fn print(&mut self, text: &str, objects: impl IntoIterator<Item = Value>) -> Result {
         match self.output {

@@ -135,6 +135,8 @@ fn effect_of(command: &Command) -> Effect {
     use {KeyspaceCommand as Keyspace, PluginCommand as Plugin, ShardCommand as Shard};
     match command {
         Command::Call(call) if call.query => Effect::Reads,
+        Command::Delete { by_prefix, .. } if by_prefix.dry_run => Effect::Reads,
+        Command::Delete { by_prefix, .. } if by_prefix.prefix => Effect::Repeatable,
         Command::Plugin(Plugin::Activate(switch)) if switch.checks.dry_run => Effect::Reads,
         Command::Plugin(Plugin::Rollback(switch)) if switch.checks.dry_run => Effect::Reads,
         Command::Object(ObjectCommand::Call(_) | ObjectCommand::Delete { .. })
@@ -157,7 +159,7 @@ fn effect_of(command: &Command) -> Effect {
         | Command::Workflow(_)
         | Command::Status { .. }
         | Command::Top(_)
-        | Command::History(HistoryCommand::List)
+        | Command::History(HistoryCommand::List | HistoryCommand::Changes(_))
         | Command::Backup(_)
         | Command::Export(_)
         | Command::Timer(TimerCommand::List(_))

@@ -143,6 +143,9 @@ pub struct Restore {
 pub struct Export {
     /// Export only the keys with this prefix.
     pub prefix: Option<OsString>,
+    /// Export an earlier state from history, the last one before this time: 2026-05-04T09:30:00Z, 2h (ago), or now.
+    #[arg(long, value_name = "TIME", value_parser = before)]
+    pub before: Option<Before>,
     #[command(flatten)]
     pub rate: Rate,
 }
@@ -157,11 +160,14 @@ pub struct Import {
     /// Check the file and count its keys; this needs no cluster and writes nothing.
     #[arg(long)]
     pub dry_run: bool,
+    /// Keep the keys that exist, and put only the others.
+    #[arg(long)]
+    pub if_absent: bool,
     /// Give this TTL to keys that have a lease in etcd (default: refuse them).
     #[arg(long, value_name = "DURATION", value_parser = super::ttl)]
     pub lease_ttl: Option<Duration>,
     /// End an unfinished import of an etcd instead: remove its data and open the empty keyspace.
-    #[arg(long, conflicts_with_all = ["file", "format", "dry_run", "lease_ttl"])]
+    #[arg(long, conflicts_with_all = ["file", "format", "dry_run", "if_absent", "lease_ttl"])]
     pub abort: bool,
     #[command(flatten)]
     pub rate: Rate,

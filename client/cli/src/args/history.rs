@@ -1,14 +1,21 @@
 //! The commands of history, and the times that select a moment of it.
 
-use std::time::SystemTime;
+use std::{ffi::OsString, time::SystemTime};
 
 use clap::Subcommand;
 use raft_kv_client::Before;
+
+use super::Rate;
 
 #[derive(Debug, Subcommand)]
 pub enum HistoryCommand {
     /// List the times that a keyspace can go back to, with its plugins and the gaps.
     List,
+    /// Print the keys or objects that differ between two moments, in order.
+    ///
+    /// Each line is one key, with a backslash before spaces, quotes and backslashes, as `xargs`
+    /// reads it. With --output json, `change` says whether it was created, changed or deleted.
+    Changes(Changes),
     /// Keep a keyspace's present state as a moment, and print its time for --before.
     Mark,
     /// Erase the history of all keyspaces, and the deleted data in the nodes' databases.
@@ -20,6 +27,23 @@ pub enum HistoryCommand {
         #[arg(long)]
         force: bool,
     },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Changes {
+    /// Compare only the keys with this prefix.
+    pub prefix: Option<OsString>,
+    /// The earlier state, the last moment at or before this time: 2026-05-04T09:30:00Z, or 2h (ago).
+    #[arg(long, value_name = "TIME", value_parser = before)]
+    pub after: Before,
+    /// The later state (default: now).
+    #[arg(long, value_name = "TIME", value_parser = before)]
+    pub before: Option<Before>,
+    /// The object type; by default the plugin's main type.
+    #[arg(long = "type", value_name = "TYPE")]
+    pub object_type: Option<String>,
+    #[command(flatten)]
+    pub rate: Rate,
 }
 
 /// Reads a time in RFC 3339, an age, or `now`.

@@ -1,4 +1,7 @@
-//! Commands that list, mark and erase history.
+//! Commands that list, compare, mark and erase history.
+
+mod changes;
+mod past;
 
 use std::time::{Duration, Instant};
 
@@ -6,6 +9,7 @@ use raft_kv_client::{HistorySpan, PurgingNode};
 use raft_kv_text::rfc3339_millis;
 use serde_json::{Value, json};
 
+pub(super) use self::past::export_before;
 use crate::{Failure, Printer, Remote, Result, args::HistoryCommand, json, text};
 
 /// How long a purge is waited for by default.
@@ -14,6 +18,7 @@ const PURGED_WITHIN: Duration = Duration::from_secs(600);
 pub async fn history(remote: &Remote, printer: &mut Printer, command: HistoryCommand) -> Result {
     match command {
         HistoryCommand::List => list(remote, printer).await,
+        HistoryCommand::Changes(asked) => Box::pin(changes::changes(remote, printer, asked)).await,
         HistoryCommand::Mark => mark(remote, printer).await,
         HistoryCommand::Purge { force } => purge(remote, printer, force).await,
     }

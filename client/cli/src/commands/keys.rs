@@ -26,12 +26,21 @@ const STDIN: &str = "stdin";
 pub async fn export(remote: &Remote, printer: &mut Printer, export: Export) -> Result {
     let (client, options) = (remote.connect().await?, remote.transfer(&export.rate));
     let prefix = export.prefix.unwrap_or_default().into_vec();
+    if let Some(before) = export.before {
+        let past = (prefix.as_slice(), before);
+        return Box::pin(super::history::export_before(&client, printer, past, &options)).await;
+    }
     let mut export = backup::Export::new(&client, prefix.into(), &options);
     while let Some(lines) = export.next_lines().await? {
-        let lines = String::from_utf8_lossy(&lines);
-        printer.out.write_all(raft_kv_text::escape_json(&lines).as_bytes())?;
+        print_lines(printer, &lines)?;
     }
     Ok(())
+}
+
+/// Prints whole lines of an export.
+pub(super) fn print_lines(printer: &mut Printer, lines: &[u8]) -> Result {
+    let lines = String::from_utf8_lossy(lines);
+    Ok(printer.out.write_all(raft_kv_text::escape_json(&lines).as_bytes())?)
 }
 
 pub async fn import(remote: &Remote, printer: &mut Printer, asked: Import) -> Result {
@@ -74,7 +83,7 @@ async fn import_keys(
     name: &str,
     asked: &Import,
 ) -> Result {
-    let mut import = backup::Import::new();
+    let mut import = backup::Import::new().if_absent(asked.if_absent);
     if let Some(format) = asked.format {
         import = import.format(format.into());
     }
@@ -116,7 +125,8 @@ async fn import_keys(
         }));
     }
     let object = json!({
-        "keys": imported.keys.to_string(),
+        "keys": (imported.keys - imported.kept_keys).to_string(),
+        "kept_keys": imported.kept_keys.to_string(),
         "dry_run": asked.dry_run,
         "format": imported.format.to_string(),
         "leased_keys": imported.leased_keys.to_string(),
@@ -133,11 +143,14 @@ async fn import_keys(
 fn summary(imported: &Imported, asked: &Import) -> String {
     let Imported { format, keys, leased_keys, flagged_keys, expired_keys, skipped_lines, .. } =
         *imported;
+    let (kept_keys, keys) = (imported.kept_keys, keys - imported.kept_keys);
+    let expiry = if asked.if_absent { "skipped" } else { "removed" };
     let count = if asked.dry_run { "keys to import" } else { "keys imported" };
     let ttl = raft_kv_client::duration::format(asked.lease_ttl.unwrap_or_default());
     let columns = raft_kv_text::escape(&imported.ignored_columns.join(", ")).into_owned();
     let lines = [
         (true, format!("{count}: {keys}")),
+        (kept_keys > 0, format!("keys that exist: {kept_keys} (they are kept)")),
         (asked.dry_run || format != ImportFormat::Json, format!("format: {format}")),
         (
             leased_keys > 0,
@@ -147,7 +160,7 @@ fn summary(imported: &Imported, asked: &Import) -> String {
             flagged_keys > 0,
             format!("keys with Consul flags: {flagged_keys} (flags are not stored)"),
         ),
-        (expired_keys > 0, format!("keys past their deadline: {expired_keys} (they are removed)")),
+        (expired_keys > 0, format!("keys past their deadline: {expired_keys} (they are {expiry})")),
         (skipped_lines > 0, format!("title lines skipped: {skipped_lines}")),
         (!columns.is_empty(), format!("columns ignored: {columns}")),
     ];

@@ -25,9 +25,18 @@ impl Need {
             Command::Backup(_) => Need::Whole("backup", Role::Backup),
             Command::History(HistoryCommand::List) => Need::Whole("history list", Role::Backup),
             Command::History(HistoryCommand::Mark) => Need::Whole("history mark", Role::Backup),
+            Command::History(HistoryCommand::Changes(_)) => {
+                Need::Whole("history changes", Role::Backup)
+            }
             Command::Restore(_) => Need::Whole("restore", Role::Admin),
             Command::Plugin(crate::args::PluginCommand::Rows(_)) => {
                 Need::Whole("plugin rows", Role::Backup)
+            }
+            Command::Delete { by_prefix, .. } if by_prefix.prefix && !by_prefix.dry_run => {
+                Need::OnKeys("delete --prefix", Role::Write)
+            }
+            Command::Export(export) if export.before.is_some() => {
+                Need::Whole("export --before", Role::Backup)
             }
             Command::Export(_) => Need::OnKeys("export", Role::Read),
             Command::Import(_) => Need::OnKeys("import", Role::Write),

@@ -1,0 +1,234 @@
+//! `history changes`: the keys or objects that differ between two moments.
+//!
+//! Only slots with different digests are read. Each of their rows becomes a *note* with a hash, under the name of
+//! its key or object. Sorting brings the notes of both moments together, however the shards have changed.
+
+use std::{collections::BTreeSet, mem, os::unix::ffi::OsStrExt};
+
+use raft_kv_backup::{Moment, Row};
+use raft_kv_client::Before;
+use raft_kv_interface::Interface;
+use raft_kv_sdk::storage::{Key, KeyBytes};
+use raft_kv_text::{escape, escape_bytes, rfc3339_millis};
+use serde_json::json;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use super::past::{open, read_rows};
+use crate::{
+    Failure, Printer, Remote, Result,
+    args::Changes,
+    json::with_bytes,
+    sorter::{Sorted, Sorter},
+    stored::{Layout, interface_of},
+};
+
+const WITHOUT_LISTING: &str = "copy a moment with `restore --from-keyspace`, and see `plugin rows`";
+
+/// The earlier moment and the later one.
+type Moments<'m, 'a> = [&'m Moment<'a>; 2];
+
+/// The moment's place in [`Moments`], whether the row is a head, whether its TTL ends by the later moment, and its hash.
+type Note = [u8; 11];
+
+/// The notes of two moments.
+struct Compared {
+    notes: Sorted,
+    /// The type to list; empty for keys and for the main type.
+    added_type: String,
+    times: [String; 2],
+}
+
+/// One key or object at both moments.
+#[derive(Default)]
+struct States {
+    exists: [bool; 2],
+    /// The sums of the rows' hashes.
+    sums: [u64; 2],
+    is_due: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Change {
+    Created,
+    Changed,
+    Deleted,
+}
+
+impl Change {
+    fn name(self) -> &'static str {
+        match self {
+            Change::Created => "created",
+            Change::Changed => "changed",
+            Change::Deleted => "deleted",
+        }
+    }
+}
+
+impl States {
+    fn add(&mut self, [side, is_head, is_due, hash @ ..]: Note) {
+        let side = usize::from(side);
+        self.exists[side] |= is_head == 1;
+        self.sums[side] = self.sums[side].wrapping_add(u64::from_le_bytes(hash));
+        self.is_due |= is_due == 1;
+    }
+
+    fn change(&self) -> Option<Change> {
+        match self.exists {
+            [false, true] => Some(Change::Created),
+            [true, true] if self.sums[0] != self.sums[1] => Some(Change::Changed),
+            // An expiry is no change: until the row is reclaimed, the slot's digest does not show it.
+            [true, false] if !self.is_due => Some(Change::Deleted),
+            _ => None,
+        }
+    }
+}
+
+pub(super) async fn changes(remote: &Remote, printer: &mut Printer, asked: Changes) -> Result {
+    let (client, options) = (remote.connect().await?, remote.transfer(&asked.rate));
+    let earlier = open(&client, asked.after, &options).await?;
+    let compared = match open(&client, asked.before.unwrap_or(Before::Now), &options).await {
+        Ok(later) => {
+            let compared = compare(printer, [&earlier, &later], &asked).await;
+            later.close().await;
+            compared
+        }
+        Err(failure) => Err(failure),
+    };
+    earlier.close().await;
+    print_changes(printer, compared?)
+}
+
+async fn compare(printer: &Printer, moments: Moments<'_, '_>, asked: &Changes) -> Result<Compared> {
+    let [from_ms, to_ms] = moments.map(|moment| moment.info().unix_ms);
+    let times = [from_ms, to_ms].map(rfc3339_millis);
+    if from_ms > to_ms {
+        let [after, before] = times;
+        return Err(Failure::BadUsage(format!(
+            "--after selects {after}, which is later than {before}: give it the earlier time"
+        )));
+    }
+    let (layout, interfaces) = layout_of(moments).await?;
+    let added_type = match &asked.object_type {
+        Some(name) => stored_name(&interfaces, name)?,
+        None => String::new(),
+    };
+    let (earlier, later) = (moments[0].digests().await?, moments[1].digests().await?);
+    let slots = (0..moments[0].info().slots).filter(|slot| earlier.get(slot) != later.get(slot));
+    let (slots, mut sorter) = (Vec::from_iter(slots), Sorter::default());
+    let prefix = asked.prefix.as_deref().unwrap_or_default().as_bytes();
+    for (side, moment) in [0_u8, 1].into_iter().zip(moments) {
+        let take = |row: Row| -> Result {
+            let part = layout.part_of(&row.key, &row.value, moment.info().unix_ms)?;
+            let Some(part) = part.filter(|part| part.key.starts_with(prefix)) else {
+                return Ok(());
+            };
+            let is_due = part.expires_at_ms.is_some_and(|deadline| deadline <= to_ms);
+            let seed = xxh3_64(&row.key) ^ part.expires_at_ms.unwrap_or(0);
+            let mut note = vec![side, u8::from(part.is_head), u8::from(is_due)];
+            note.extend(xxh3_64_with_seed(part.content, seed).to_le_bytes());
+            let mut name = Vec::new();
+            (part.key, part.added_type).encode_key(&mut name);
+            sorter.push(name, note)
+        };
+        read_rows(printer, moment, slots.clone(), take).await?;
+    }
+    Ok(Compared { notes: sorter.finish()?, added_type, times })
+}
+
+/// The one layout of all plugins of the moments, and their interfaces if they have objects.
+async fn layout_of(moments: Moments<'_, '_>) -> Result<(Layout, Vec<Interface>)> {
+    let (mut layouts, mut interfaces) = (Vec::new(), Vec::new());
+    for moment in moments {
+        for plugin in &moment.info().plugins {
+            layouts.push(match plugin.name.as_str() {
+                "kv" => Layout::KeyValue,
+                "etcd" => Layout::Etcd,
+                name => {
+                    let Some(interface) = interface_of(&moment.module(&plugin.sha256).await?)
+                    else {
+                        return Err(Failure::OtherPlugin(format!(
+                            "history changes requires the plugin kv, etcd or one with objects, \
+                             and cannot read the rows of {name}: {WITHOUT_LISTING}"
+                        )));
+                    };
+                    interfaces.push(interface);
+                    Layout::Objects
+                }
+            });
+        }
+    }
+    layouts.dedup();
+    match layouts[..] {
+        [layout] => Ok((layout, interfaces)),
+        _ => Err(Failure::OtherPlugin(format!(
+            "the keyspace ran plugins of different kinds at the two moments: choose other times \
+             from `history list`, or {WITHOUT_LISTING}"
+        ))),
+    }
+}
+
+/// A type's name in rows, by the latest interface that has the type.
+fn stored_name(interfaces: &[Interface], name: &str) -> Result<String> {
+    let mut problem = None;
+    for interface in interfaces.iter().rev() {
+        match interface.object_type(name) {
+            Ok(found) => return Ok(found.added_name().unwrap_or_default().to_owned()),
+            Err(unknown) => problem = problem.or(Some(unknown)),
+        }
+    }
+    let without_objects = || "--type requires a plugin with objects".to_owned();
+    Err(Failure::BadUsage(problem.unwrap_or_else(without_objects)))
+}
+
+fn print_changes(printer: &mut Printer, compared: Compared) -> Result {
+    let Compared { mut notes, added_type, times: [from, to] } = compared;
+    let (mut states, mut counts) = (States::default(), [0_u64; 3]);
+    let (mut other_types, mut has_unprintable) = (BTreeSet::new(), false);
+    while let Some((name, note)) = notes.pop()? {
+        states.add(note.try_into().expect("`compare` has written the note"));
+        if notes.next_key() == Some(name.as_slice()) {
+            continue;
+        }
+        let Some(change) = mem::take(&mut states).change() else { continue };
+        let (key, of) = <(Vec<u8>, String)>::decode_key(&mut name.as_slice())
+            .expect("`compare` has written the name");
+        if of != added_type {
+            other_types.insert(of);
+            continue;
+        }
+        counts[change as usize] += 1;
+        let text = str::from_utf8(&key).ok().filter(|text| escape(text) == *text);
+        has_unprintable |= text.is_none();
+        let line = line_for_xargs(&text.map_or_else(|| escape_bytes(&key), str::to_owned));
+        printer.print(&line, [with_bytes(json!({ "change": change.name() }), "key", &key)])?;
+    }
+    printer.out.flush()?;
+    let [created, changed, deleted] = counts;
+    printer.note(&format!(
+        "from {from} to {to}: {created} created, {changed} changed, {deleted} deleted"
+    ));
+    if has_unprintable {
+        printer
+            .warn("keys with unprintable bytes are shown escaped: --output json has them exactly");
+    }
+    if added_type.is_empty() {
+        for name in other_types {
+            // With JSON too: a repair must not miss these objects.
+            let warning = format!("objects of the type {name} differ too: add --type {name}");
+            printer.progress.warn(&warning);
+        }
+    }
+    Ok(())
+}
+
+/// Without the backslashes, `xargs` would take the key `a b` for the two keys `a` and `b`.
+fn line_for_xargs(key: &str) -> String {
+    let mut line = String::new();
+    for character in key.chars() {
+        if matches!(character, ' ' | '\'' | '"' | '\\') {
+            line.push('\\');
+        }
+        line.push(character);
+    }
+    line + "\n"
+}
