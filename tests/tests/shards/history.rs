@@ -1,5 +1,6 @@
 //! History: the earlier states that the nodes keep, and their backups and restores.
 
+mod look;
 mod moments;
 mod oracle;
 mod purge;

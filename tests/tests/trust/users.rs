@@ -5,6 +5,7 @@ mod audit_targets;
 mod backup;
 mod command_line;
 mod console;
+mod delete_prefix;
 mod file;
 mod history;
 mod import;
