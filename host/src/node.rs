@@ -39,7 +39,7 @@ use raft_kv_peer::{
 };
 use raft_kv_service::{COPY_FILE, LocalNode, NodeInfo, metrics::Metrics};
 use raft_kv_storage::{PluginId, ShardRecord, SnapshotFolders, Storage, node_number};
-use raft_kv_topology::meta::{FolderId, META_GROUP, MetaState, Table};
+use raft_kv_topology::meta::{FeatureLevel, FolderId, META_GROUP, MetaState, Table};
 use raft_lite::{EngineLogStore, EngineOptions, Entropy, GroupId, MultiRaft, Parts, SystemClock};
 use tokio::{runtime::Handle, sync::oneshot, task::JoinSet};
 
@@ -251,6 +251,10 @@ impl Node {
         let options = EngineOptions { history: identity.history, moved: identity.moved, ..usual };
         let log = EngineLogStore::open(&config.data_dir.join("raft"), options)?;
         let levels = format::levels(config.upgrade, &folder, copy.level)?;
+        machine.events().set_modes(copy.event_modes());
+        if levels.cluster() >= FeatureLevel::DEFAULTS {
+            disk::history::begin(&disks, &storage, copy.history_purges, history_time);
+        }
         let (number, dialer) = (FolderId(folder.number()), tls::dialer(&config, &listener));
         let network_config =
             network_config(&config, &identity, &copy, number, Arc::clone(&levels), dialer);

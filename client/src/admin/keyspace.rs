@@ -146,7 +146,7 @@ impl Quota {
         Self { max_bytes: Some(max_bytes), ..self }
     }
 
-    /// Sets the part of the keyspace's events that nodes keep in memory for watches.
+    /// Sets the part of the keyspace's events that nodes keep for watches.
     pub fn events(self, events: EventMode) -> Self {
         Self { events: Some(events), ..self }
     }

@@ -336,6 +336,7 @@ pub struct Machine {
     snapshots: Snapshots,
     sizes: Sizes,
     events: EventStore,
+    stored_events: StoredEvents,
     differed: Differed,
     /// Held while the stored records, and with them `replicas`, change.
     changing: Mutex<()>,
@@ -412,6 +413,7 @@ impl Machine {
             sizes: Sizes::start(&storage, &replicas).map_err(OpenError::Thread)?,
             replicas,
             events: EventStore::default(),
+            stored_events: StoredEvents::default(),
             differed: Differed::default(),
             changing: Mutex::default(),
             writing: RwLock::default(),

@@ -1,6 +1,6 @@
 //! Watches: the events of some topics, in order for each slot and once, through any node.
 //!
-//! A [`Watcher`] is a cursor, and reads pages from the node's event store or from other replicas. Once it
+//! A [`Watcher`] is a cursor, and reads pages from the node's event store, its history or other nodes. Once it
 //! has caught up, it parks in its keyspace's hub. One feed for each watched range of slots reads all new
 //! events, and wakes only the watchers whose topics occur.
 
@@ -124,8 +124,9 @@ impl WatchFront {
         admission: Arc<Admission>,
         meta: Arc<MetaWatch>,
     ) -> Arc<Self> {
+        let reads = Arc::clone(&router.reads);
         Arc::new(WatchFront {
-            sources: Arc::new(Sources::new(node, Arc::clone(&router.reads), Arc::clone(&routing))),
+            sources: Arc::new(Sources::new(node, reads, Arc::clone(&routing), Arc::clone(&meta))),
             routing,
             admission,
             meta,

@@ -168,12 +168,22 @@ impl Storage {
 
     /// Writes everything in `writes`, or nothing.
     pub fn write(&self, writes: WriteSet) -> Result<(), StorageError> {
+        self.write_with_events(writes, |_| {})
+    }
+
+    /// [`Storage::write`]. If the journal takes the write, `events` appends a payload for [`crate::EventRecords`].
+    /// Other writes wait for that.
+    pub fn write_with_events(
+        &self,
+        writes: WriteSet,
+        events: impl FnOnce(&mut Vec<u8>),
+    ) -> Result<(), StorageError> {
         stop_counting();
         let WriteSet { batch, keys, data_keys, deletes, sizable, .. } = writes;
         let deleted = deletes.map(|deletes| self.measure(&deletes));
         let reach = keys.reach(batch.len());
         let complete = |batch: &mut Batch| {
-            self.history.note_write(batch);
+            self.history.note_write(batch, events);
             self.indexes.follow(&data_keys, batch);
         };
         let write = || self.buffer.write(&self.db, batch, complete);
@@ -196,7 +206,11 @@ impl Storage {
     /// Flushes all writes so far to disk. Concurrent callers share a flush, and its error.
     pub fn flush(&self) -> Result<(), StorageError> {
         self.spill()?;
-        Ok(self.watched(self.flushes.share(|| self.db.flush()))?)
+        let flush = || {
+            self.history.before_flush();
+            self.db.flush()
+        };
+        Ok(self.watched(self.flushes.share(flush))?)
     }
 
     /// The number of flushes that [`Storage::flush`] has begun.
@@ -207,6 +221,7 @@ impl Storage {
     /// Starts a flush without waiting for it.
     pub fn start_flush(&self) -> Result<(), StorageError> {
         self.spill()?;
+        self.history.before_flush();
         let mut options = FlushOptions::default();
         options.set_wait(false);
         Ok(self.watched(self.db.flush_opt(&options))?)

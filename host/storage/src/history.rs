@@ -1,7 +1,7 @@
 //! The node's history: the means to rebuild earlier states of its database. It lies in `state/history/`.
 //!
 //! - A *point* is a checkpoint of the database, made of hard links.
-//! - The *journal* has every write since, in order.
+//! - The *journal* has every write since, in order, each with its events.
 //! - A *mark* names a point and an offset in the journal. Its other content is the caller's.
 //!
 //! A checkpoint has the state after some write between the beginning of its journal and its own completion. Replaying
@@ -12,6 +12,7 @@
 //! Nothing is written until the node [takes a point](crate::Storage::take_point).
 
 mod changes;
+mod events;
 mod journal;
 mod marks;
 mod points;
@@ -40,6 +41,7 @@ use points::Points;
 use purge::Purges;
 use records::RecordKind;
 
+pub use events::{EventRecords, JournalSegment};
 pub use journal::JournalPlace;
 pub use marks::{MarkCursor, NewMark};
 pub use purge::Scrub;
@@ -104,10 +106,19 @@ impl History {
         }
     }
 
-    /// Journals a write. Call it under the lock that orders the writes.
+    /// Journals a write, and whatever `events` appends. Call it under the lock that orders the writes.
     #[inline]
-    pub(crate) fn note_write(&self, batch: &Batch) {
-        self.journal.append(RecordKind::Writes, |out| changes::encode(batch, out));
+    pub(crate) fn note_write(&self, batch: &Batch, events: impl FnOnce(&mut Vec<u8>)) {
+        self.journal.append(|buffer| {
+            records::append(buffer, RecordKind::Writes, |out| changes::encode(batch, out));
+            records::append_unless_empty(buffer, RecordKind::Events, events);
+        });
+    }
+
+    /// Call before the database is flushed. No replay of the log repeats a flushed write, so a crash would otherwise
+    /// lose its events.
+    pub(crate) fn before_flush(&self) {
+        self.journal.sync();
     }
 
     /// Call if the database has refused a write, which the journal has nevertheless.

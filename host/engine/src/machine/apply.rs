@@ -101,7 +101,11 @@ impl Machine {
                 shard.switching.store(true, Ordering::Release);
             }
         }
-        self.storage.write(writes).map_err(fail)?;
+        let emitted = self.take_events(&mut progress);
+        // The tail of a halted replica's log may never be committed.
+        let lasting = if writer == Writer::APPLIER { &emitted[..] } else { &[] };
+        let encode = |out: &mut Vec<u8>| lasting.iter().for_each(|one| one.encode(out));
+        self.storage.write_with_events(writes, encode).map_err(fail)?;
         effects.is_written = true;
         if batch.iter().any(|group| group.group != META_GROUP) {
             failpoint::hit_here("stored");
@@ -110,6 +114,7 @@ impl Machine {
             // The change must be durable when this returns.
             self.storage.flush().map_err(fail)?;
         }
+        self.publish_events(emitted);
         for progress in progress {
             self.publish(progress, effects).map_err(|error| host_failure(first, &*error))?;
         }

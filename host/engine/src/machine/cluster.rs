@@ -217,10 +217,9 @@ impl Machine {
     /// Makes a stored batch visible in memory.
     pub(super) fn publish(
         &self,
-        mut progress: Progress,
+        progress: Progress,
         effects: &mut Effects,
     ) -> Result<(), AnyError> {
-        self.record_events(&mut progress);
         let Progress {
             shard, state, sessions, record, child, plugin, absorbed, lost, meta, ..
         } = progress;

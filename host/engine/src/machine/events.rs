@@ -1,12 +1,16 @@
-//! The events that plugins emitted lately. They are in memory only, and outside the state hash.
+//! The events that plugins emitted. They are in memory and in the journal of history, and outside the state hash.
 //!
 //! Each applied batch records a [`Stretch`]: in these slots, between these two positions, exactly these
 //! events happened. That stays true whatever becomes of the replica. A change that records nothing, such as
-//! a restart, a snapshot or a migration, leaves a gap that no reader can cross.
+//! a snapshot or a migration, leaves a gap that no reader can cross.
 
+mod emitted;
 mod history;
 mod page;
+mod span;
 mod store;
+mod stored;
+mod summary;
 #[cfg(test)]
 mod tests;
 
@@ -18,9 +22,12 @@ use raft_kv_topology::KeyspaceId;
 use raft_lite::{GroupId, Index};
 
 use super::{Machine, apply::Progress};
+use emitted::Emitted;
 
 pub use page::{EventFilter, EventPage, EventRead, Position};
 pub use store::{DEFAULT_EVENT_BYTES, EventStore};
+pub(super) use stored::StoredEvents;
+pub use stored::StoredRead;
 
 /// A part of some slots' history.
 #[derive(Clone, Copy, Debug)]
@@ -67,7 +74,7 @@ impl Machine {
         &self.events
     }
 
-    /// The head of a replica, if it serves all these slots. Events below it are in the store, or lost.
+    /// The head of a replica, if it serves all these slots. Events below it are in the store, in the journal, or lost.
     pub fn event_head(&self, group: GroupId, slots: SlotRange) -> Option<EventHead> {
         loop {
             let shard = self.shard(group)?;
@@ -85,8 +92,29 @@ impl Machine {
         }
     }
 
-    /// Takes a stored batch's events. It must precede the batch's publication.
-    pub(super) fn record_events(&self, progress: &mut Progress) {
+    /// The next page of a read from the journal, which counts as empty until the purge with the number `purges` is
+    /// finished here. This waits for the disk.
+    pub fn read_stored_events(&self, read: &EventRead, purges: u64) -> StoredRead {
+        self.stored_events.read(self.storage.history(), read, purges)
+    }
+
+    /// Takes the events out of a batch that is about to be stored.
+    pub(super) fn take_events(&self, batch: &mut [Progress]) -> Vec<Emitted> {
+        let mut emitted = Vec::new();
+        batch.iter_mut().for_each(|progress| self.add_stretches(progress, &mut emitted));
+        emitted
+    }
+
+    /// Gives readers the events of a stored batch. It must precede the batch's publication.
+    pub(super) fn publish_events(&self, emitted: Vec<Emitted>) {
+        for mut one in emitted {
+            let events = mem::take(&mut one.events);
+            self.events.append(&one.stretch(), events);
+            self.events.signal(one.group);
+        }
+    }
+
+    fn add_stretches(&self, progress: &mut Progress, emitted: &mut Vec<Emitted>) {
         let shard = &progress.shard;
         let Some(module) = shard.module() else { return };
         let info = module.info();
@@ -97,12 +125,15 @@ impl Machine {
             return;
         }
         let is_kv = module.declared().protocol == Some(Protocol::Kv);
-        let record = |of: &ShardDescriptor, from, to, events: Events| {
+        let group = shard.record.group;
+        let mut record = |of: &ShardDescriptor, from, to, events: Events| {
             let (Some(from), Some(to)) = (from, to) else { return };
             let (keyspace, slots) = (of.keyspace.id, &of.slots[..]);
-            let stretch =
+            let mut stretch =
                 Stretch { keyspace, slots, from, to, is_kv, has_data: true, is_copy: false };
-            self.events.keep(stretch, Cow::Owned(events));
+            let Some(events) = self.events.reduce(&mut stretch, Cow::Owned(events)) else { return };
+            let (slots, has_data) = (slots.to_vec(), stretch.has_data);
+            emitted.push(Emitted { group, keyspace, slots, from, to, is_kv, has_data, events });
         };
         let after = progress.record.as_deref().unwrap_or(&shard.record);
         let from = head_of(&shard.record, shard.applied().applied.index);
@@ -117,6 +148,5 @@ impl Machine {
             let last = head_of(&source.record, source.applied().applied.index);
             record(&source.record, last, to, Events::default());
         }
-        self.events.signal(shard.record.group);
     }
 }

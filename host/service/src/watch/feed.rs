@@ -102,7 +102,7 @@ impl Feed {
             let found = self.read(from, overdue.load(Relaxed)).await;
             answers.fetch_add(found.head.is_some().into(), Relaxed);
             match found {
-                Found { page: Some(page), head } if page.slots == self.slots => {
+                Found { page: Some(page), head, .. } if page.slots == self.slots => {
                     from = page.to;
                     let pause = self.pace.pause_after(self.hub.advance(&page));
                     if !pause.is_zero() && head.is_none_or(|head| head.position <= from) {
@@ -113,7 +113,7 @@ impl Feed {
                     from = head.position;
                     self.hub.skip(self.slots, from);
                 }
-                Found { head: Some(_), page: None } => {}
+                Found { head: Some(_), page: None, .. } => {}
                 Found { .. } => sleep(RETRY_PAUSE).await,
             }
         }
@@ -132,7 +132,8 @@ impl Feed {
             return sources.read_here(route.group, &read, POLL).await;
         };
         read.with_data = sources.store().mode(keyspace) == EventMode::Values;
-        let found = Box::pin(sources.read_at(node, route.group, &read, POLL)).await;
+        let found =
+            Box::pin(sources.read_at(node, route.group, &read, POLL)).await.unwrap_or_default();
         if let Some(page) = &found.page {
             let (slots, to, is_kv, has_data) = (&[page.slots], page.to, page.is_kv, read.with_data);
             let stretch = Stretch { keyspace, slots, from, to, is_kv, has_data, is_copy: true };

@@ -1,4 +1,4 @@
-//! Reads of events and heads, from this node's replicas and from those of other nodes.
+//! Reads of events and heads, from this node and from other nodes.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -6,22 +6,25 @@ use std::{
 };
 
 use futures::{StreamExt, stream::FuturesUnordered};
-use raft_kv_engine::{EventFilter, EventHead, EventPage, EventRead, EventStore, Machine, Position};
+use raft_kv_engine::{
+    EventFilter, EventHead, EventPage, EventRead, EventStore, Machine, Position, StoredRead,
+};
 use raft_kv_pacing::Backoff;
 use raft_kv_peer::Network;
 use raft_kv_proto::v1::{self, EventPosition, ReadEventsRequest, ReadEventsResponse};
 use raft_kv_sandbox::Events;
-use raft_kv_storage::{MAX_SLOTS, Slot, SlotRange};
+use raft_kv_storage::{MAX_SLOTS, Slot, SlotRange, node_number};
 use raft_lite::{GroupId, NodeId};
 use tokio::{
     sync::Semaphore,
+    task::spawn_blocking,
     time::{sleep, timeout, timeout_at},
 };
 
 use super::cursor::overlap;
 use crate::{
-    CallOptions, Consistency, KeyspaceId, LocalNode, Routing, RoutingTable, ServiceError,
-    reads::Reads, routing::ShardRoute,
+    CallOptions, Consistency, KeyspaceId, LocalNode, MetaWatch, Routing, RoutingTable,
+    ServiceError, reads::Reads, routing::ShardRoute,
 };
 
 const HEAD_TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,6 +39,10 @@ const SEARCH_TIME: Duration = Duration::from_secs(10);
 const SEARCH_ROUNDS: u32 = 4;
 /// Searches that wait for pages at once. This bounds their memory.
 const CONCURRENT_SEARCHES: usize = 16;
+/// Reads of this node's journal at once, each on a blocking thread.
+const CONCURRENT_STORED_READS: usize = 2;
+/// If a read of the journal takes longer, with its wait for a turn, the node counts as unreachable.
+const STORED_READ_TIME: Duration = Duration::from_secs(5);
 
 /// A node's answer to a read. Without a page, a head above the read's position means that its events are lost there.
 #[derive(Default)]
@@ -43,6 +50,17 @@ pub(super) struct Found {
     /// Taken before the page. None if no replica there serves the slots, or the node did not answer.
     pub(super) head: Option<EventHead>,
     pub(super) page: Option<EventPage>,
+    /// The node has yet to search some of its history, so the events may not be lost.
+    is_searching: bool,
+}
+
+/// The answers to one round of a search, in which no node had the page.
+#[derive(Default)]
+struct Misses {
+    /// The replicas that have lost it.
+    lost: usize,
+    has_silent_node: bool,
+    is_searching: bool,
 }
 
 impl Found {
@@ -51,9 +69,9 @@ impl Found {
     }
 
     fn from_wire(response: ReadEventsResponse, asked: SlotRange) -> Option<Self> {
-        let ReadEventsResponse { head, emits, page } = response;
+        let ReadEventsResponse { head, emits, page, is_searching } = response;
         let head = (head > 0).then(|| EventHead { position: Position::before_entry(head), emits });
-        let Some(page) = page else { return Some(Found { head, page: None }) };
+        let Some(page) = page else { return Some(Found { head, page: None, is_searching }) };
         let EventPosition { index, place } = page.to?;
         let page = EventPage {
             slots: overlap(SlotRange { end: Slot(page.end_slot), ..asked }, asked)?,
@@ -61,13 +79,14 @@ impl Found {
             is_kv: page.is_kv,
             events: Events::parse(page.events.into())?,
         };
-        Some(Found { head, page: Some(page) })
+        Some(Found { head, page: Some(page), is_searching })
     }
 
     fn into_wire(self) -> ReadEventsResponse {
         ReadEventsResponse {
             head: self.head.map_or(0, |head| head.position.index),
             emits: self.head.is_some_and(|head| head.emits),
+            is_searching: self.is_searching,
             page: self.page.map(|page| v1::EventPage {
                 end_slot: page.slots.end.0,
                 to: Some(EventPosition { index: page.to.index, place: page.to.place }),
@@ -108,15 +127,24 @@ pub(super) struct Sources {
     network: Arc<Network>,
     reads: Arc<Reads>,
     routing: Arc<Routing>,
+    meta: Arc<MetaWatch>,
     here: NodeId,
     searches: Semaphore,
+    stored_reads: Arc<Semaphore>,
 }
 
 impl Sources {
-    pub(super) fn new(node: &LocalNode, reads: Arc<Reads>, routing: Arc<Routing>) -> Self {
+    pub(super) fn new(
+        node: &LocalNode,
+        reads: Arc<Reads>,
+        routing: Arc<Routing>,
+        meta: Arc<MetaWatch>,
+    ) -> Self {
         let (machine, network) = (Arc::clone(&node.machine), Arc::clone(&node.network));
         let searches = Semaphore::new(CONCURRENT_SEARCHES);
-        Sources { machine, network, reads, routing, here: node.info.number, searches }
+        let (here, stored_reads) =
+            (node.info.number, Semaphore::new(CONCURRENT_STORED_READS).into());
+        Sources { machine, network, reads, routing, meta, here, searches, stored_reads }
     }
 
     pub(super) fn store(&self) -> &EventStore {
@@ -154,15 +182,18 @@ impl Sources {
         self.machine.event_head(group, slots).filter(|_| self.routing.has_replica(group))
     }
 
-    /// Reads from this node. If its replica has not passed the position, it waits for up to `wait`.
+    /// Reads from this node's memory. If its replica has not passed the position, it waits for up to `wait`.
     pub(super) async fn read_here(
         &self,
         group: GroupId,
         read: &EventRead,
         wait: Duration,
     ) -> Found {
-        let look =
-            || Found { head: self.head_here(group, read.slots), page: self.store().read(read) };
+        let look = || Found {
+            head: self.head_here(group, read.slots),
+            page: self.store().read(read),
+            is_searching: false,
+        };
         let mut signal = self.store().subscribe(group);
         let found = look();
         if wait.is_zero()
@@ -176,16 +207,44 @@ impl Sources {
         look()
     }
 
-    /// [`Sources::read_here`] on any node.
+    /// Reads from this node's memory, or else from its history. Another node may know of more `purges` than this one.
+    async fn search_here(&self, group: GroupId, read: &EventRead, purges: u64) -> Found {
+        let found = self.read_here(group, read, Duration::ZERO).await;
+        if found.page.is_some() || (found.head.is_some() && !found.has_passed(read.from)) {
+            return found;
+        }
+        let purges = purges.max(self.purges());
+        let reading = async {
+            let turn = Arc::clone(&self.stored_reads).acquire_owned().await;
+            let (machine, read) = (Arc::clone(&self.machine), read.clone());
+            let read_stored = move || {
+                let _turn = turn;
+                machine.read_stored_events(&read, purges)
+            };
+            spawn_blocking(read_stored).await
+        };
+        match timeout(STORED_READ_TIME, reading).await {
+            Ok(Ok(StoredRead::Page(page))) => Found { page: Some(page), ..found },
+            Ok(Ok(StoredRead::Missing)) => found,
+            Ok(Ok(StoredRead::Unfinished)) => Found { is_searching: true, ..found },
+            Ok(Err(_)) | Err(_) => Found::default(),
+        }
+    }
+
+    fn purges(&self) -> u64 {
+        self.meta.copy().history_purges
+    }
+
+    /// [`Sources::read_here`] on any node, or without a wait [`Sources::search_here`]. None if it does not answer.
     pub(super) async fn read_at(
         &self,
         node: NodeId,
         group: GroupId,
         read: &EventRead,
         wait: Duration,
-    ) -> Found {
+    ) -> Option<Found> {
         if node == self.here {
-            return self.read_here(group, read, wait).await;
+            return Some(self.answer(group, read, wait, 0).await);
         }
         let request = ReadEventsRequest {
             keyspace: read.keyspace.0,
@@ -195,9 +254,18 @@ impl Sources {
             is_prefix: read.filter.is_prefix,
             with_data: read.with_data,
             wait_ms: wait.as_millis() as u32,
+            purges: self.purges(),
             ..ReadEventsRequest::default()
         };
-        self.ask(node, read.slots, request).await.unwrap_or_default()
+        self.ask(node, read.slots, request).await
+    }
+
+    /// Only feeds wait, and they want new events alone.
+    async fn answer(&self, group: GroupId, read: &EventRead, wait: Duration, purges: u64) -> Found {
+        match wait.is_zero() {
+            true => self.search_here(group, read, purges).await,
+            false => self.read_here(group, read, wait).await,
+        }
     }
 
     async fn ask(
@@ -229,7 +297,7 @@ impl Sources {
         let Some(EventPosition { index, place }) = request.from else {
             self.store().note_watched(route.group);
             let head = self.confirm_here(&route, slots, request.wait_ms > 0).await;
-            return Found { head, page: None }.into_wire();
+            return Found { head, ..Found::default() }.into_wire();
         };
         let read = EventRead {
             keyspace: KeyspaceId(request.keyspace),
@@ -239,7 +307,7 @@ impl Sources {
             with_data: request.with_data,
         };
         let wait = Duration::from_millis(request.wait_ms.into()).min(LONGEST_WAIT);
-        self.read_here(route.group, &read, wait).await.into_wire()
+        self.answer(route.group, &read, wait, request.purges).await.into_wire()
     }
 
     /// The head of this node's replica, if it can confirm that it leads.
@@ -305,26 +373,32 @@ impl Sources {
         }
     }
 
-    /// Asks all replicas for a page that this node lacks.
+    /// Asks the nodes for a page that this node's memory lacks.
     pub(super) async fn search(
         self: Arc<Self>,
         mut read: EventRead,
     ) -> Result<EventPage, ServiceError> {
-        let (began, mut pauses, mut rounds) = (Instant::now(), pauses(), 0);
+        let (mut began, mut pauses, mut rounds) = (Instant::now(), pauses(), 0);
         loop {
             let route;
             (route, read.slots) = self.owner(read.keyspace, read.slots)?;
             // In a task, because a client that does not read would otherwise keep its permit.
             let mut round = tokio::task::JoinSet::new();
             round.spawn(Arc::clone(&self).ask_all(Arc::clone(&route), read.clone()));
-            let lost = match round.join_next().await {
+            let Misses { lost, has_silent_node, is_searching } = match round.join_next().await {
                 Some(Ok(Ok(page))) => return Ok(page),
-                Some(Ok(Err(lost))) => lost,
-                _ => 0,
+                Some(Ok(Err(misses))) => misses,
+                _ => Misses::default(),
             };
+            if is_searching {
+                // Each such round has summarized a further part of a journal, so they end.
+                began = Instant::now();
+                continue;
+            }
             rounds += 1;
             let is_over = rounds >= SEARCH_ROUNDS && began.elapsed() >= SEARCH_TIME;
-            if lost == route.nodes.len() || (is_over && 2 * lost > route.nodes.len()) {
+            let is_certain = lost == route.nodes.len() && !has_silent_node;
+            if is_certain || (is_over && 2 * lost > route.nodes.len()) {
                 return Err(ServiceError::Compacted { shard: route.name.to_string() });
             }
             if is_over {
@@ -334,25 +408,41 @@ impl Sources {
         }
     }
 
-    /// The first page that a replica gives, or the number of replicas that have lost it.
+    /// The first page that a node gives. The replica here is asked first, then the other replicas, and then the
+    /// remaining nodes, whose history may have the events of a replica that has moved.
     async fn ask_all(
         self: Arc<Self>,
         route: Arc<ShardRoute>,
         read: EventRead,
-    ) -> Result<EventPage, usize> {
+    ) -> Result<EventPage, Misses> {
         let _permit = self.searches.acquire().await;
-        let mut answers = FuturesUnordered::new();
-        for node in &*route.nodes {
-            answers.push(self.read_at(*node, route.group, &read, Duration::ZERO));
-        }
-        let mut lost = 0;
-        while let Some(found) = answers.next().await {
-            match found.page {
-                Some(page) => return Ok(page),
-                None => lost += usize::from(found.has_passed(read.from)),
+        let (own, replicas): (Vec<NodeId>, Vec<NodeId>) =
+            route.nodes.iter().copied().partition(|node| *node == self.here);
+        let (mut misses, others) = (Misses::default(), self.nodes_beside(&route));
+        for (nodes, are_replicas) in [(own, true), (replicas, true), (others, false)] {
+            let mut answers = FuturesUnordered::new();
+            for node in nodes {
+                answers.push(self.read_at(node, route.group, &read, Duration::ZERO));
+            }
+            while let Some(answer) = answers.next().await {
+                match answer {
+                    Some(Found { page: Some(page), .. }) => return Ok(page),
+                    Some(Found { is_searching: true, .. }) => misses.is_searching = true,
+                    Some(found) => {
+                        misses.lost += usize::from(are_replicas && found.has_passed(read.from));
+                    }
+                    None => misses.has_silent_node = true,
+                }
             }
         }
-        Err(lost)
+        Err(misses)
+    }
+
+    /// The nodes without a replica of a shard.
+    fn nodes_beside(&self, route: &ShardRoute) -> Vec<NodeId> {
+        let copy = self.meta.copy();
+        let started = copy.nodes.iter().filter(|(_, node)| node.folder.is_some());
+        started.map(|(id, _)| node_number(id)).filter(|node| !route.nodes.contains(node)).collect()
     }
 
     fn unavailable(&self, route: &ShardRoute, problem: &str) -> ServiceError {

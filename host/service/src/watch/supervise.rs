@@ -49,8 +49,7 @@ impl WatchFront {
         loop {
             let copy = Arc::clone(&copies.borrow_and_update());
             if rows.as_ref() != Some(&copy.keyspaces) {
-                let modes = copy.all_keyspaces().map(|entry| (entry.keyspace.id, entry.events));
-                self.sources.store().set_modes(modes.collect());
+                self.sources.store().set_modes(copy.event_modes());
                 rows = Some(copy.keyspaces.clone());
             }
             if copies.changed().await.is_err() {

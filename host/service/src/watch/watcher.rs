@@ -48,7 +48,7 @@ pub struct WatchBatch {
 enum Step {
     Reading,
     Parked(Ticket),
-    /// Other replicas are asked for the last range of `behind`.
+    /// History and other nodes are searched for the last range of `behind`.
     Fetching(BoxFuture<'static, Result<EventPage, ServiceError>>),
 }
 

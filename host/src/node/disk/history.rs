@@ -1,14 +1,28 @@
 //! Tells the storage when to trim its history and to take points, from the disk's space and the cluster's state.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use raft_kv_common::beat::next_beat;
 use raft_kv_proto::FeatureLevel;
 use raft_kv_service::MetaWatch;
-use raft_kv_storage::HistoryTerms;
+use raft_kv_storage::{HistoryTerms, Storage};
 use tokio::task::{JoinSet, spawn_blocking};
 
-use super::{INTERVAL, LITTLE_ROOM_BYTES, SHORT_INTERVAL, STATE, Space, Watched};
+use super::{Disks, INTERVAL, LITTLE_ROOM_BYTES, SHORT_INTERVAL, STATE, Space, Watched};
+
+/// Takes the process's first point. Call it before the logs are replayed: the replay brings back the events that a
+/// crash has kept from the journal.
+pub(in crate::node) fn begin(disks: &Disks, storage: &Storage, purges: u64, time: Duration) {
+    let unix_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    let Some(terms) = measure(disks, purges, (unix_ms, false), time) else { return };
+    let take_point = |is_due: bool| if is_due { storage.take_point(unix_ms) } else { Ok(()) };
+    if let Err(error) = storage.trim_history(&terms).and_then(take_point) {
+        tracing::warn!("cannot keep history: {error}");
+    }
+}
 
 /// Keeps history for `time`, until it is dropped.
 pub(in crate::node) async fn run(watched: Watched, meta: Arc<MetaWatch>, time: Duration) {
@@ -47,14 +61,25 @@ fn terms_of(watched: &Watched, meta: &MetaWatch, time: Duration) -> Option<Histo
     if meta.level() < FeatureLevel::DEFAULTS {
         return None;
     }
-    let folder = watched.disks.data_dir.join(STATE);
-    let (disk_bytes, look) = (Space::of(&folder).ok()?.total, watched.disks.look(folder).ok()?);
     let purges = meta.subscribe().borrow().history_purges;
+    let clock = (watched.raft.unix_ms(), watched.raft.clock_status().has_majority);
+    measure(&watched.disks, purges, clock, time)
+}
+
+/// None if the disk cannot be measured.
+fn measure(
+    disks: &Disks,
+    purges: u64,
+    (unix_ms, has_majority): (u64, bool),
+    time: Duration,
+) -> Option<HistoryTerms> {
+    let folder = disks.data_dir.join(STATE);
+    let (disk_bytes, look) = (Space::of(&folder).ok()?.total, disks.look(folder).ok()?);
     // A node's own clock may be far ahead, so only the cluster's lets history expire.
-    let is_timed = time.is_zero() || watched.raft.clock_status().has_majority;
+    let is_timed = time.is_zero() || has_majority;
     Some(HistoryTerms {
         time: if is_timed { time } else { Duration::MAX },
-        unix_ms: watched.raft.unix_ms(),
+        unix_ms,
         purges,
         disk_bytes,
         free_bytes: look.free,

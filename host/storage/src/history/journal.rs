@@ -1,7 +1,7 @@
 //! Writes the journal, and the marks that refer to it.
 //!
 //! An applier copies its batch into a buffer. The journal's thread is woken once for each [`WAKE_BYTES`]; it adds
-//! the checksums and writes them. Only a mark makes it sync, and the kernel has written most pages by then, so the
+//! the checksums and writes them. Only a mark or a flush makes it sync, and the kernel has written most pages by then, so the
 //! Raft log's syncs do not queue behind a burst.
 //!
 //! Invariants:
@@ -121,9 +121,9 @@ impl Journal {
         Journal { most_bytes, ..Journal::default() }
     }
 
-    /// Appends a record, unless there is a gap. `fill` appends its payload.
+    /// Appends the records of one write, unless there is a gap. `fill` appends them to the buffer.
     #[inline]
-    pub(super) fn append(&self, kind: RecordKind, fill: impl FnOnce(&mut Vec<u8>)) {
+    pub(super) fn append(&self, fill: impl FnOnce(&mut Vec<u8>)) {
         let mut state = self.state.lock();
         let before = state.buffer.len();
         if !state.is_on {
@@ -132,8 +132,9 @@ impl Journal {
         if before >= self.most_bytes {
             return state.make_gap(Some("its disk did not keep up with the writes".to_owned()));
         }
-        let bytes = records::append(&mut state.buffer, kind, fill);
-        state.end += bytes;
+        fill(&mut state.buffer);
+        let bytes = state.buffer.len() - before;
+        state.end += bytes as u64;
         if before < WAKE_BYTES && state.buffer.len() >= WAKE_BYTES {
             self.has_work.notify_one();
         }
@@ -230,6 +231,20 @@ impl Journal {
     /// Writes all records and marks so far, on the caller's thread.
     pub(super) fn settle(&self) {
         self.drain(&mut self.writer.lock(), true, |_| {});
+    }
+
+    /// Writes all records so far, on the caller's thread.
+    pub(super) fn write_out(&self) {
+        self.drain(&mut self.writer.lock(), false, |_| {});
+    }
+
+    /// The same, and syncs them.
+    pub(super) fn sync(&self) {
+        let mut writer = self.writer.lock();
+        self.drain(&mut writer, false, |_| {});
+        if let Err(error) = writer.sync() {
+            self.give_up(&mut writer, Some(format!("its journal cannot be synced: {error}")));
+        }
     }
 
     /// Ends [`Journal::run`].

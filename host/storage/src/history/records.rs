@@ -6,7 +6,8 @@
 //! Numbers are little-endian.
 
 use std::{
-    io::{self, ErrorKind, Read},
+    fs::File,
+    io::{self, BufReader, ErrorKind, Read},
     mem,
 };
 
@@ -14,6 +15,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 const CHECKSUM_BYTES: usize = 8;
 const HEADER_BYTES: usize = 13;
+/// [`read_only`] takes a longer record for damaged.
+const MOST_READ_BYTES: u64 = 256 << 20;
 
 /// The content of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +25,8 @@ pub(super) enum RecordKind {
     Writes = 1,
     /// A mark, which the storage does not read.
     Mark = 2,
+    /// The events of the write before it, which the storage does not read either.
+    Events = 3,
 }
 
 /// A record whose checksum is right.
@@ -55,6 +60,19 @@ pub(super) fn append(out: &mut Vec<u8>, kind: RecordKind, fill: impl FnOnce(&mut
     record.len() as u64
 }
 
+/// [`append`], but a record without a payload is left out.
+#[inline]
+pub(super) fn append_unless_empty(
+    out: &mut Vec<u8>,
+    kind: RecordKind,
+    fill: impl FnOnce(&mut Vec<u8>),
+) {
+    let start = out.len();
+    if append(out, kind, fill) == HEADER_BYTES as u64 {
+        out.truncate(start);
+    }
+}
+
 /// Gives appended records their checksums.
 pub(super) fn seal(mut records: &mut [u8]) {
     while let Some(length) = records.first_chunk().map(length_in) {
@@ -76,6 +94,30 @@ pub(super) fn read<'a>(file: &mut impl Read, buffer: &'a mut Vec<u8>) -> io::Res
         return Err(io::Error::new(ErrorKind::InvalidData, "a record has a wrong checksum"));
     }
     Ok(Record { kind: header[HEADER_BYTES - 1], payload: &buffer[HEADER_BYTES..] })
+}
+
+/// Returns the size of the next record, which has to fit in `left` bytes, and its payload if it is of this kind.
+/// Another record is passed over unchecked.
+pub(super) fn read_only<'a>(
+    kind: RecordKind,
+    file: &mut BufReader<File>,
+    left: u64,
+    buffer: &'a mut Vec<u8>,
+) -> io::Result<(u64, &'a [u8])> {
+    let mut header = [0; HEADER_BYTES];
+    file.read_exact(&mut header)?;
+    let (length, found) = (length_in(&header), header[HEADER_BYTES - 1]);
+    let bytes = HEADER_BYTES as u64 + u64::from(length);
+    // A power failure may leave zeros.
+    if bytes > left || found == 0 {
+        return Err(ErrorKind::UnexpectedEof.into());
+    }
+    if found != kind as u8 {
+        file.seek_relative(length.into())?;
+        return Ok((bytes, &buffer[..0]));
+    }
+    let mut whole = header.as_slice().chain(file.take(MOST_READ_BYTES));
+    Ok((bytes, read(&mut whole, buffer)?.payload))
 }
 
 fn length_in(header: &[u8; HEADER_BYTES]) -> u32 {

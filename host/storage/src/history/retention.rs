@@ -194,6 +194,7 @@ impl Storage {
         drop(points);
         // This waits for a write that the journal has before the point's offset.
         self.spill()?;
+        history.before_flush();
         Checkpoint::new(&self.db)?.create_checkpoint(database)?;
         File::open(folder).and_then(|folder| folder.sync_all()).map_err(failed)?;
         let mut points = history.points()?;

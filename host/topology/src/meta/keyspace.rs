@@ -7,6 +7,8 @@
 
 mod lifecycle;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use prost::Message;
 use raft_kv_formats::keyspace::{DEFAULT_KEYSPACE, check_keyspace_name};
@@ -99,7 +101,7 @@ pub struct SetQuota {
 pub struct NoteSizes {
     /// By the ids of the keyspaces.
     #[prost(btree_map = "uint64, uint64", tag = "1")]
-    pub bytes: std::collections::BTreeMap<u64, u64>,
+    pub bytes: BTreeMap<u64, u64>,
 }
 
 impl Quota {
@@ -191,6 +193,11 @@ impl MetaState {
     pub fn all_keyspaces(&self) -> impl Iterator<Item = KeyspaceEntry> {
         let others = self.keyspaces.values().filter(|row| row.keyspace.id != KeyspaceId::DEFAULT);
         self.keyspace(KeyspaceId::DEFAULT).into_iter().chain(others.cloned())
+    }
+
+    /// How much of its events each keyspace keeps.
+    pub fn event_modes(&self) -> BTreeMap<KeyspaceId, EventMode> {
+        self.all_keyspaces().map(|entry| (entry.keyspace.id, entry.events)).collect()
     }
 
     pub(super) fn serving_keyspace(&self, id: KeyspaceId) -> Result<KeyspaceEntry, MetaError> {

@@ -178,10 +178,12 @@ fn sent_waits_and_events_stay_as_they_are() {
         is_prefix: true,
         with_data: true,
         wait_ms: 7,
+        purges: 0,
     };
     let page = Some(peer::EventPage { end_slot: 4, to: position, is_kv: true, events: "e".into() });
+    let events = peer::ReadEventsResponse { head: 8, emits: true, page, is_searching: false };
     let samples = Samples::from([
-        ("events", peer::ReadEventsResponse { head: 8, emits: true, page }.encode_to_vec()),
+        ("events", events.encode_to_vec()),
         ("order: wait", wait.into_order().encode_to_vec()),
         ("order's response", peer::WaitOrder::respond(indexes).encode_to_vec()),
         ("read events", read.encode_to_vec()),

@@ -6,9 +6,9 @@ use std::{
 };
 
 use raft_kv_sandbox::Events;
-use raft_kv_storage::{Slot, SlotRange};
+use raft_kv_storage::Slot;
 
-use super::{EventPage, EventRead, Position, Stretch};
+use super::{EventPage, EventRead, Position, Stretch, span::Span};
 
 /// The memory of a chunk besides its events, with the spare room of its queues.
 const CHUNK_OVERHEAD: usize = 96;
@@ -29,31 +29,11 @@ impl Chunk {
     }
 }
 
-/// Invariant: `chunks` has all events of `slots` from `floor` to `end`, in order.
+/// Invariant: `chunks` has all events of `span`, in order.
 struct Segment {
-    slots: Box<[SlotRange]>,
-    floor: Position,
-    end: Position,
-    is_kv: bool,
-    has_data: bool,
+    span: Span,
     is_replaced: bool,
     chunks: VecDeque<Chunk>,
-}
-
-impl Segment {
-    fn is_continued_by(&self, stretch: &Stretch<'_>) -> bool {
-        (self.end, &*self.slots, self.is_kv, self.has_data)
-            == (stretch.from, stretch.slots, stretch.is_kv, stretch.has_data)
-    }
-
-    /// The first slots of a read, as far as this segment answers it.
-    fn covers(&self, read: &EventRead) -> Option<SlotRange> {
-        if !(self.floor..self.end).contains(&read.from) || (read.with_data && !self.has_data) {
-            return None;
-        }
-        let own = self.slots.iter().find(|own| own.contains(read.slots.start))?;
-        Some(SlotRange { end: own.end.min(read.slots.end), ..read.slots })
-    }
 }
 
 #[derive(Default)]
@@ -77,10 +57,10 @@ impl History {
         let Some(first) = stretch.slots.first() else { return 0 };
         let key = (first.start, stretch.is_copy);
         let continued =
-            self.newest.get(&key).filter(|id| self.segments[id].is_continued_by(stretch));
+            self.newest.get(&key).filter(|id| self.segments[id].span.is_continued_by(stretch));
         let id = continued.copied().unwrap_or_else(|| self.begin_segment(key, stretch));
         let segment = self.segments.get_mut(&id).expect("a newest segment is kept");
-        segment.end = stretch.to;
+        segment.span.end = stretch.to;
         let Some(events) = events else { return 0 };
         let chunk = Chunk { to: stretch.to, events };
         let added = chunk.bytes();
@@ -103,15 +83,8 @@ impl History {
             spent -= usize::from(goes);
             !goes
         });
-        let segment = Segment {
-            slots: stretch.slots.into(),
-            floor: stretch.from,
-            end: stretch.from,
-            is_kv: stretch.is_kv,
-            has_data: stretch.has_data,
-            is_replaced: false,
-            chunks: VecDeque::new(),
-        };
+        let segment =
+            Segment { span: Span::before(stretch), is_replaced: false, chunks: VecDeque::new() };
         self.segments.insert(id, segment);
         id
     }
@@ -124,7 +97,7 @@ impl History {
         {
             let segment = self.segments.get_mut(&id).expect("a segment with chunks is kept");
             let chunk = segment.chunks.pop_front().expect("each arrival has a chunk");
-            segment.floor = chunk.to;
+            segment.span.floor = chunk.to;
             freed += chunk.bytes();
             trim(&mut segment.chunks);
         }
@@ -137,9 +110,9 @@ impl History {
     pub(super) fn find(&self, read: &EventRead) -> Option<(EventPage, Vec<Arc<Vec<u8>>>)> {
         let mut segments = self.segments.values().rev();
         let (segment, slots) =
-            segments.find_map(|segment| Some((segment, segment.covers(read)?)))?;
-        let mut page =
-            EventPage { slots, to: segment.end, is_kv: segment.is_kv, events: Events::default() };
+            segments.find_map(|segment| Some((segment, segment.span.covers(read)?)))?;
+        let (to, is_kv) = (segment.span.end, segment.span.is_kv);
+        let mut page = EventPage { slots, to, is_kv, events: Events::default() };
         let (mut chunks, mut bytes) = (Vec::new(), 0);
         let first = segment.chunks.partition_point(|chunk| chunk.to <= read.from);
         for chunk in segment.chunks.range(first..) {

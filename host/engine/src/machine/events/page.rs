@@ -1,7 +1,5 @@
 //! Reads of events: what a reader asks for, and the page that it gets.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use raft_kv_sandbox::{Event, Events};
 use raft_kv_storage::{Slot, SlotRange};
@@ -76,10 +74,14 @@ impl EventPage {
     /// A page ends with the command that takes it to this many bytes.
     pub const FULL_BYTES: usize = 128 << 10;
 
+    pub(super) fn is_full(&self) -> bool {
+        self.events.as_bytes().len() >= Self::FULL_BYTES
+    }
+
     /// Copies the selected events, so that a slow reader holds no memory of the store.
-    pub(super) fn fill(&mut self, chunks: &[Arc<Vec<u8>>], read: &EventRead) {
+    pub(super) fn fill<'a>(&mut self, events: impl Iterator<Item = Event<'a>>, read: &EventRead) {
         let mut last = read.from;
-        for event in chunks.iter().flat_map(|chunk| Event::all(chunk)) {
+        for event in events {
             let position = Position { index: event.index, place: event.place() };
             if position < read.from
                 || !self.slots.contains(Slot(event.slot))
@@ -87,7 +89,7 @@ impl EventPage {
             {
                 continue;
             }
-            if position > last && self.events.as_bytes().len() >= Self::FULL_BYTES {
+            if position > last && self.is_full() {
                 self.to = position;
                 return;
             }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use parking_lot::{Mutex, RwLock};
-use raft_kv_sandbox::Events;
+use raft_kv_sandbox::{Event, Events};
 use raft_kv_topology::{EventMode, KeyspaceId};
 use raft_lite::GroupId;
 use tokio::sync::watch;
@@ -95,27 +95,43 @@ impl EventStore {
 
     /// The same, but it may take the buffer over.
     pub fn keep(&self, mut stretch: Stretch<'_>, events: Cow<'_, Events>) {
-        let packed = match self.mode(stretch.keyspace) {
-            _ if stretch.from >= stretch.to => return,
-            EventMode::Off => return,
-            EventMode::Values => events.into_owned().into_bytes(),
+        if let Some(events) = self.reduce(&mut stretch, events) {
+            self.append(&stretch, events);
+        }
+    }
+
+    /// As much of a stretch's events as its keyspace keeps; none if nothing of the stretch is kept.
+    pub(super) fn reduce(
+        &self,
+        stretch: &mut Stretch<'_>,
+        events: Cow<'_, Events>,
+    ) -> Option<Events> {
+        match self.mode(stretch.keyspace) {
+            _ if stretch.from >= stretch.to => None,
+            EventMode::Off => None,
+            EventMode::Values => Some(events.into_owned()),
             EventMode::Keys => {
                 stretch.has_data = false;
                 let mut shortened = Events::default();
                 events.iter().for_each(|event| shortened.push(without_data(event)));
-                shortened.into_bytes()
+                Some(shortened)
             }
-        };
+        }
+    }
+
+    /// Keeps the result of [`EventStore::reduce`].
+    pub(super) fn append(&self, stretch: &Stretch<'_>, events: Events) {
+        let packed = events.into_bytes();
         let packed = (!packed.is_empty()).then(|| Arc::new(fitted(packed)));
         let mut kept = self.kept.lock();
-        kept.bytes += kept.histories.entry(stretch.keyspace).or_default().append(&stretch, packed);
+        kept.bytes += kept.histories.entry(stretch.keyspace).or_default().append(stretch, packed);
         kept.evict();
     }
 
     /// The next page of a read; none if its position is lost, or was not reached yet.
     pub fn read(&self, read: &EventRead) -> Option<EventPage> {
         let (mut page, chunks) = self.kept.lock().histories.get(&read.keyspace)?.find(read)?;
-        page.fill(&chunks, read);
+        page.fill(chunks.iter().flat_map(|chunk| Event::all(chunk)), read);
         Some(page)
     }
 
