@@ -49,6 +49,8 @@ include!(concat!(env!("OUT_DIR"), "/operation_calls.rs"));
 pub use cluster::{CLUSTER_METADATA, ClusterId};
 pub use codec::{MAX_MESSAGE_ITEMS, decode_message, encode_message, has_too_many_items};
 pub use detail::{detail_of, never_connected, status_with_detail};
+#[doc(hidden)]
+pub use raft_kv_formats::ResumeToken;
 pub use raft_kv_formats::{FeatureLevel, keyspace, routing_key, rows, slot_of};
 pub use token::Token;
 

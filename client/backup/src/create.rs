@@ -18,8 +18,8 @@ use crate::{
     files::{self, RowWriter, blocking},
     folder::Folder,
     manifest::{
-        Checksum, Digests, FORMAT, FileSum, KeyspaceSettings, Manifest, Module, Part, SlotSum,
-        Totals,
+        Checksum, Digests, FORMAT, FileSum, KeyspaceSettings, Manifest, Module, Origin, Part,
+        SlotSum, Totals,
     },
     moment::Moment,
     options::{Options, Stage},
@@ -216,6 +216,7 @@ pub(crate) fn empty_manifest(cluster_id: String, slots: u32) -> Manifest {
         consistency: None,
         needs_users: false,
         needs_credentials: false,
+        origin: None,
     }
 }
 
@@ -283,6 +284,9 @@ impl<'a> Backup<'a> {
             )));
         }
         let (slots, level) = (visit.slots.clone(), visit.position.feature_level);
+        if let ShardPosition { keyspace_id: Some(keyspace_id), first_slot, .. } = visit.position {
+            self.manifest.origin = Some(Origin { keyspace_id, first_slot });
+        }
         let plugin = visit.position.plugin.clone();
         let plugin = plugin.ok_or_else(|| Error::bad_response("without the shard's plugin"))?;
         self.add_module(&plugin).await?;

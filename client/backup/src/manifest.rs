@@ -3,10 +3,13 @@
 
 use std::{collections::BTreeMap, fmt, path::Path};
 
-use base64::{Engine, prelude::BASE64_STANDARD};
+use base64::{
+    Engine,
+    prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD},
+};
 use raft_kv_client::{EventMode, RaftKVClient};
 use raft_kv_proto::{
-    FeatureLevel,
+    FeatureLevel, ResumeToken,
     keyspace::{DEFAULT_KEYSPACE, MAX_CONFIG_BYTES, MAX_KEYSPACE_SLOTS, check_keyspace_name},
     protection::Protection,
     rows::Digest,
@@ -81,6 +84,16 @@ pub struct Manifest {
     /// Whether the source checked no users, and served only clients with a certificate.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_credentials: bool,
+    /// Releases up to 0.3.0 do not record it, and the id does not cover it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) origin: Option<Origin>,
+}
+
+/// The keyspace as a watch's token names it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Origin {
+    pub(crate) keyspace_id: u64,
+    pub(crate) first_slot: u32,
 }
 
 /// A keyspace's name and quotas.
@@ -262,6 +275,26 @@ impl Manifest {
         client.keyspace_name().unwrap_or(&self.keyspace.name)
     }
 
+    /// The token from which a watch of the source keyspace gets exactly the events that the backup lacks. None if the
+    /// keyspace kept no events, or if the backup was taken offline or by a release up to 0.3.0.
+    pub fn resume_token(&self) -> Option<String> {
+        let origin = self.origin.filter(|_| self.event_mode() != Some(EventMode::Off))?;
+        let mut ranges = BTreeMap::new();
+        for part in &self.parts {
+            let next = part.index_base.saturating_add(part.applied_index).saturating_add(1);
+            for &[start, end] in &part.slots {
+                ranges.insert(start, [u64::from(end.saturating_sub(start)), next, 0]);
+            }
+        }
+        let token = ResumeToken {
+            cluster: ResumeToken::cluster_of(&self.cluster_id),
+            keyspace: origin.keyspace_id,
+            first_slot: origin.first_slot,
+            parts: ranges.into_values().flatten().collect(),
+        };
+        Some(BASE64_URL_SAFE_NO_PAD.encode(token.to_bytes()))
+    }
+
     pub(crate) fn event_mode(&self) -> Option<EventMode> {
         self.events.as_ref()?.parse().ok()
     }
@@ -303,7 +336,13 @@ impl Manifest {
     }
 
     fn own_checksum(&self) -> Checksum {
-        let unnamed = Manifest { id: Checksum(0), events: None, consistency: None, ..self.clone() };
+        let unnamed = Manifest {
+            id: Checksum(0),
+            events: None,
+            consistency: None,
+            origin: None,
+            ..self.clone()
+        };
         Checksum(xxh3_64(&serde_json::to_vec(&unnamed).expect("a manifest has only plain fields")))
     }
 

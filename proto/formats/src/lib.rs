@@ -12,6 +12,7 @@ mod call;
 pub mod keyspace;
 mod level;
 mod report;
+mod resume_token;
 pub mod rows;
 mod slots;
 
@@ -44,4 +45,5 @@ pub mod stored {
 
 pub use call::Call;
 pub use level::FeatureLevel;
+pub use resume_token::ResumeToken;
 pub use slots::{routing_key, slot_of};

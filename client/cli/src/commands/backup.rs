@@ -73,7 +73,9 @@ pub async fn backup(
                 return printer.print(text, [list::object(&found)]);
             }
             let all = backup::verify_all(&dir, &options).await?;
-            all.iter().map(|manifest| summary(manifest, "is intact")).collect()
+            all.iter()
+                .map(|manifest| with_token(summary(manifest, "is intact"), manifest))
+                .collect()
         }
         BackupCommand::Compare { dir, access, rate } => {
             let (client, options) = (remote.connect().await?, accessing(remote, &access, &rate)?);
@@ -287,10 +289,20 @@ pub fn utc(unix_ms: u64) -> String {
 
 fn created(manifest: &Manifest, has_base: bool) -> Summary {
     let unchanged = manifest.parts.iter().filter(|part| part.unchanged).count();
-    match has_base {
-        true => summary(manifest, &format!("is complete, {unchanged} of its shards unchanged")),
-        false => summary(manifest, "is complete"),
+    let outcome = match has_base {
+        true => format!("is complete, {unchanged} of its shards unchanged"),
+        false => "is complete".to_owned(),
+    };
+    with_token(summary(manifest, &outcome), manifest)
+}
+
+/// Adds the token from which a watch continues after a backup.
+fn with_token((mut text, mut object): Summary, manifest: &Manifest) -> Summary {
+    if let Some(token) = manifest.resume_token() {
+        text = format!("{text}watch     --resume {token}\n");
+        object["resume_token"] = token.into();
     }
+    (text, object)
 }
 
 /// Adds the time of a backup that was made from history.

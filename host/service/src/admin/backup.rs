@@ -379,5 +379,7 @@ fn position_of(rows: &ShardRows, keyspace: Keyspace) -> Result<v1::ShardPosition
         feature_level: 0,
         restored_from: shard.lineage.restored_from.map(|backup| backup.0),
         config: shard.config.clone(),
+        keyspace_id: Some(keyspace.id.0),
+        first_slot: keyspace.first.0,
     }))
 }

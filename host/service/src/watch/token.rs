@@ -1,11 +1,10 @@
 //! Resume tokens: a cursor, its cluster and its keyspace, with a checksum, in URL-safe base64.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use prost::Message;
 use raft_kv_engine::Position;
+use raft_kv_proto::ResumeToken;
 use raft_kv_storage::{Slot, SlotRange};
 use raft_kv_topology::MAX_KEYSPACE_SLOTS;
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::cursor::{Cursor, overlap};
 use crate::{KeyspaceId, ServiceError};
@@ -13,43 +12,21 @@ use crate::{KeyspaceId, ServiceError};
 /// Large enough for a distinct position in every slot.
 const MAX_TOKEN_BYTES: usize = 24 * MAX_KEYSPACE_SLOTS as usize;
 
-#[derive(Message)]
-struct Token {
-    #[prost(fixed64, tag = 1)]
-    cluster: u64,
-    #[prost(uint64, tag = 2)]
-    keyspace: u64,
-    #[prost(uint32, tag = 3)]
-    first_slot: u32,
-    /// For each range of slots in turn: its length, index and place.
-    #[prost(uint64, repeated, tag = 4)]
-    parts: Vec<u64>,
+fn parse(text: &str) -> Option<ResumeToken> {
+    let text = Some(text).filter(|text| text.len() <= MAX_TOKEN_BYTES)?;
+    ResumeToken::from_bytes(&URL_SAFE_NO_PAD.decode(text).ok()?)
 }
 
-impl Token {
-    fn parse(text: &str) -> Option<Self> {
-        let bytes = URL_SAFE_NO_PAD
-            .decode(Some(text).filter(|text| text.len() <= MAX_TOKEN_BYTES)?)
-            .ok()?;
-        let (body, sum) = bytes.split_last_chunk()?;
-        Token::decode(body).ok().filter(|_| checksum(body) == *sum)
-    }
-
-    fn cursor(&self, wanted: SlotRange) -> Option<Cursor> {
-        let (mut cursor, mut start) = (Cursor::default(), Slot(self.first_slot));
-        for &[length, index, place] in self.parts.as_chunks().0 {
-            let end = Slot(start.0.checked_add(length.try_into().ok()?)?);
-            if let Some(slots) = overlap(SlotRange { start, end }, wanted) {
-                cursor.raise(slots, Position { index, place: place.try_into().ok()? });
-            }
-            start = end;
+fn cursor_of(token: &ResumeToken, wanted: SlotRange) -> Option<Cursor> {
+    let (mut cursor, mut start) = (Cursor::default(), Slot(token.first_slot));
+    for &[length, index, place] in token.parts.as_chunks().0 {
+        let end = Slot(start.0.checked_add(length.try_into().ok()?)?);
+        if let Some(slots) = overlap(SlotRange { start, end }, wanted) {
+            cursor.raise(slots, Position { index, place: place.try_into().ok()? });
         }
-        cursor.first_gap(wanted).is_none().then_some(cursor)
+        start = end;
     }
-}
-
-fn checksum(body: &[u8]) -> [u8; 4] {
-    (xxh3_64(body) as u32).to_le_bytes()
+    cursor.first_gap(wanted).is_none().then_some(cursor)
 }
 
 /// Writes and reads the tokens of one cluster.
@@ -57,7 +34,7 @@ pub(super) struct Issuer(u64);
 
 impl Issuer {
     pub(super) fn new(cluster_id: &str) -> Self {
-        Issuer(xxh3_64(cluster_id.as_bytes()))
+        Issuer(ResumeToken::cluster_of(cluster_id))
     }
 
     /// The token of a cursor whose slots are contiguous.
@@ -67,10 +44,8 @@ impl Issuer {
             [(slots.end.0 - slots.start.0).into(), at.index, at.place.into()]
         };
         let parts = cursor.parts().flat_map(numbers).collect();
-        let mut bytes =
-            Token { cluster: self.0, keyspace: keyspace.0, first_slot, parts }.encode_to_vec();
-        bytes.extend(checksum(&bytes));
-        URL_SAFE_NO_PAD.encode(bytes)
+        let token = ResumeToken { cluster: self.0, keyspace: keyspace.0, first_slot, parts };
+        URL_SAFE_NO_PAD.encode(token.to_bytes())
     }
 
     /// A token's positions in the slots of a watch.
@@ -80,13 +55,13 @@ impl Issuer {
         keyspace: KeyspaceId,
         slots: SlotRange,
     ) -> Result<Cursor, ServiceError> {
-        let problem = match Token::parse(text) {
+        let problem = match parse(text) {
             None => "is damaged, or is not a watch's",
             Some(token) if token.cluster != self.0 => "is from another cluster",
             Some(token) if token.keyspace != keyspace.0 => {
                 "is from another keyspace, or a deleted one"
             }
-            Some(token) => match token.cursor(slots) {
+            Some(token) => match cursor_of(&token, slots) {
                 Some(cursor) => return Ok(cursor),
                 None => "is from a watch of other keys",
             },
