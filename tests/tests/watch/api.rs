@@ -137,7 +137,10 @@ async fn events_of_any_bytes_arrive_and_resume_over_both_protocols() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_requests_and_damaged_foreign_or_compacted_tokens_get_clear_errors() {
-    let (node, stranger) = (start("[limits]\nevent-bytes = 100000\n"), start(""));
+    let forgetful = NodeOptions::new().default_plugin().shards(2);
+    let forgetful = forgetful.env("RAFT_KV_STORAGE_HISTORY_TIME", "0");
+    let (node, stranger) =
+        (forgetful.config("[limits]\nevent-bytes = 100000\n").start(), start(""));
     let channel = node.channel().await;
     create_keyspace(&node, "lean", "keys");
     let query = Query::Get { key: b"k" }.encode();

@@ -6,7 +6,8 @@ use raft_kv_proto::{
     message,
     v1::{WatchRequest, WatchResponse},
 };
-use raft_kv_tests::{ClusterOptions, Node, NodeOptions, cli, grpc};
+use raft_kv_tests::{ClusterOptions, Node, NodeOptions, cli, generator, grpc};
+use rand::RngExt;
 use tokio::time::timeout;
 use tonic::{Code, Status, Streaming};
 
@@ -58,18 +59,99 @@ async fn put_keys(node: &Node, prefix: &str, value_bytes: usize) -> Vec<(String,
 }
 
 #[track_caller]
-fn run(node: &Node, line: &str) {
+fn run(node: &Node, line: &str) -> String {
     let ran = cli::run(&node.endpoint(), line.split(' '));
     assert_eq!(ran.code, 0, "{line}: {}", ran.stderr);
+    ran.text()
 }
 
 fn options() -> NodeOptions {
     NodeOptions::new().default_plugin().shards(1)
 }
 
+fn without_history() -> NodeOptions {
+    options().env("RAFT_KV_STORAGE_HISTORY_TIME", "0")
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_holds_through_any_node_until_every_replica_has_restarted() {
-    let mut cluster = ClusterOptions::new().node(options()).start();
+async fn a_watch_gets_each_event_once_although_all_nodes_are_killed_again_and_again() {
+    let (mut cluster, mut rng) = (ClusterOptions::new().node(options()).start(), generator());
+    cluster.stop_balancer();
+    let first = Watch::open(cluster.node(0), "", "").await.token;
+    let (mut token, mut written, mut seen) = (first.clone(), Vec::new(), Vec::new());
+    // A split and a merge flush the database, so that no replay brings the earlier events back.
+    for change in [
+        None,
+        Some("shard split shard_0 --into shard_0,half"),
+        Some("shard merge --sources shard_0,half --target shard_0"),
+        None,
+    ] {
+        let node = cluster.node(rng.random_range(0..3));
+        written.extend(put_keys(node, "k", rng.random_range(1..30_000)).await);
+        if let Some(change) = change {
+            run(node, change);
+        }
+        written.extend(put_keys(node, "k", rng.random_range(1..30_000)).await);
+        let mut watch = Watch::open(node, "", &token).await;
+        seen.extend(watch.take(rng.random_range(0..written.len() - seen.len())).await.unwrap());
+        token = watch.token;
+        (0..3).for_each(|place| cluster.kill(place));
+        (0..3).for_each(|place| cluster.restart(place));
+        cluster.wait_until_ready();
+        cluster.wait_for_connections();
+    }
+    // Each key ends with a new event, which a repeated one would displace.
+    written.extend(put_keys(cluster.node(0), "k", 1).await);
+    let mut watch = Watch::open(cluster.node(rng.random_range(0..3)), "", &token).await;
+    seen.extend(watch.take(written.len() - seen.len()).await.unwrap());
+    let written = by_key(written);
+    assert_eq!(by_key(seen), written);
+    for place in 0..3 {
+        let mut watch = Watch::open(cluster.node(place), "", &first).await;
+        assert_eq!(watch.take(written.len()).await.unwrap(), written);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn events_that_left_the_memory_come_from_history_until_it_is_purged() {
+    let node = options().config("[limits]\nevent-bytes = 100000").start();
+    let first = Watch::open(&node, "", "").await.token;
+    let rare = put_keys(&node, "rare", 1).await;
+    let busy = put_keys(&node, "busy", 50_000).await;
+    for (prefix, written) in [("rare", rare), ("busy", busy)] {
+        assert_eq!(Watch::open(&node, prefix, &first).await.take(20).await.unwrap(), written);
+    }
+    run(&node, "history purge --force");
+    let late = Watch::open(&node, "rare", &first).await.take(1).await;
+    assert_eq!(late.unwrap_err().code(), Code::OutOfRange);
+}
+
+#[test]
+fn a_backups_token_gives_the_events_after_it_also_across_a_restart() {
+    let mut node = options().start();
+    run(&node, "keyspace create shop --shards 2");
+    let put_all = |node: &Node, value: &str| {
+        for number in 0..8 {
+            run(node, &format!("--keyspace shop put k{number} {value}"));
+        }
+    };
+    put_all(&node, "old");
+    let folder = node.folder().join("backup");
+    let said = run(&node, &format!("--keyspace shop backup create {}", folder.display()));
+    let token = said.split_once("--resume ").unwrap().1.lines().next().unwrap();
+    assert!(run(&node, &format!("backup verify {}", folder.display())).contains(token));
+    put_all(&node, "new");
+    node.stop();
+    node.restart();
+    let seen = run(&node, &format!("--keyspace shop watch k --prefix --count 8 --resume {token}"));
+    let mut seen = Vec::from_iter(seen.lines());
+    seen.sort_unstable();
+    assert_eq!(seen, Vec::from_iter((0..8).map(|number| format!("put\tk{number}\tnew"))));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_history_a_token_holds_through_any_node_until_every_replica_has_restarted() {
+    let mut cluster = ClusterOptions::new().node(without_history()).start();
     cluster.stop_balancer();
     let gateway = cluster.join(0);
     cluster.node_mut(gateway).wait_until_ready();
@@ -105,7 +187,7 @@ async fn a_token_holds_through_any_node_until_every_replica_has_restarted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_watcher_outlives_the_eviction_of_other_keys_events_and_a_restart() {
-    let mut node = options().config("[limits]\nevent-bytes = 4194304").start();
+    let mut node = without_history().config("[limits]\nevent-bytes = 4194304").start();
     let mut idle = Watch::open(&node, "rare", "").await;
     let first = idle.token.clone();
     let mut busy = Watch::open(&node, "busy", "").await;
