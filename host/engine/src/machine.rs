@@ -14,6 +14,7 @@
 //! | wakes | due by the leader's estimate | as commands, the module takes wakes, timers not paused; not whether they are due |
 //! | orders of messages | a grant | slot owned and not locked, shard neither frozen nor paused, the keyspace's id |
 //! | orders of transactions | none | slot owned, shard not frozen, the keyspace's id; each call as a command |
+//! | the restore of an object | feature level 6, the plugin reads its rows | slot owned and not locked, shard not frozen, the keyspace's id, not answered before, the same plugin, no work under way |
 //! | change of members | the rules of `Membership::after`, promoted learners caught up, exact epoch | those rules, exact epoch, shard neither prepared nor frozen nor retired |
 //! | leaving a joint configuration | the group is joint | exact epoch |
 //! | split | leader, exact epoch, not joint, no other change under way | exact epoch, serving, all replicas voters, a newer group than any its slots had, slots owned, some left |
@@ -54,6 +55,7 @@ mod locks;
 mod log_tail;
 mod mail;
 mod meter;
+mod object;
 mod outcomes;
 mod overlays;
 mod plugin_storage;
@@ -119,6 +121,7 @@ pub use locks::{Locks, Mark};
 pub use log_tail::{apply_log_tail, read_log};
 pub use mail::{Mailbox, Subscription};
 pub use meter::{PluginCounts, PluginMeter};
+pub use object::{MAX_OBJECT_BYTES, ObjectReceipt, ObjectRestore, Obstacle, PastObject, StoredRow};
 use overlays::Overlays;
 pub use plugin_storage::OverlayStorage;
 pub use plugins::{ExecutorCounts, PluginFileError, PluginStore, plugin_id};

@@ -292,6 +292,22 @@ impl Overlay {
         self.get_stored(&keys::mail_key(self.slot, key), |row| row.map(Bytes::copy_from_slice))
     }
 
+    /// Whether the sealed commands leave a wanted mail row between two keys of the running command's slot.
+    pub fn has_mail_row(
+        &self,
+        [start, end]: [&[u8]; 2],
+        is_wanted: impl Fn(&[u8]) -> bool,
+    ) -> Result<bool, StorageError> {
+        let (bounds, batch) = (ScanBounds::mail(self.slot, start, Some(end)), self.sealed.batch());
+        let mut written = layer_range(batch, &bounds.start, &bounds.end);
+        let mut is_found = written.any(|(_, write)| write.as_deref().is_some_and(&is_wanted));
+        self.sealed.view.scan(&bounds, &mut |key, value| {
+            is_found |= !batch.contains_key(key) && is_wanted(value);
+            if is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+        Ok(is_found)
+    }
+
     /// Sets or removes a mail row of the running command's slot.
     pub fn set_mail_row(&mut self, key: &[u8], value: Option<&[u8]>) {
         self.command.insert(keys::mail_key(self.slot, key).into(), value.map(Shared::from));

@@ -48,7 +48,7 @@ pub use lineage::{Generation, INDEXES_SKIPPED, LastKnown, Lineage, MAX_RESTORED_
 pub use ownership::unowned;
 pub use plugin_fit::{
     DECLARED_KV_PROTOCOL, ETCD_PLUGIN, FIRST_TURN_PROTOCOL, KV_PLUGIN, KV_PROTOCOL, LOSS,
-    Protocols, WAKE_PROTOCOL, check_caller, check_protocol, wake_command,
+    OBJECT_PROTOCOL, Protocols, WAKE_PROTOCOL, check_caller, check_protocol, wake_command,
 };
 pub use raft_kv_formats::{keyspace::EventMode, rows};
 pub use record::{

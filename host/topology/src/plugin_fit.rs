@@ -21,6 +21,8 @@ pub const DECLARED_KV_PROTOCOL: u32 = 5;
 pub const WAKE_PROTOCOL: u32 = 2;
 /// From feature level 6, the `protocol` of a client's own command that may take the first turn of a workflow run.
 pub const FIRST_TURN_PROTOCOL: u32 = 6;
+/// From feature level 6, the `protocol` of the order that puts an object back to an earlier state.
+pub const OBJECT_PROTOCOL: u32 = 7;
 
 /// The first words of each break by which a switch loses stored values.
 pub const LOSS: &str = "values are lost";

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use raft_kv_sandbox::{Accounting, Call, PluginModule, Protocol, Seed};
 use raft_kv_storage::{ApplyState, ShardRecord, Slot};
 use raft_kv_topology::{
-    FIRST_TURN_PROTOCOL, KV_PLUGIN, Protocols, WAKE_PROTOCOL, caller_in, check_caller, check_key,
-    check_protocol,
+    FIRST_TURN_PROTOCOL, KV_PLUGIN, OBJECT_PROTOCOL, Protocols, WAKE_PROTOCOL, caller_in,
+    check_caller, check_key, check_protocol,
     mail::{self, MAIL_PROTOCOL},
     trace_in,
     transaction::{self, TRANSACTION_PROTOCOL},
@@ -19,7 +19,7 @@ use raft_lite::{
 };
 
 use super::{
-    Machine, Shard,
+    Machine, ObjectRestore, Shard,
     apply::{change_members, in_service, is_membership},
     environment_of,
     sessions::{Admission, BatchRows, MAX_ENTRY_BYTES},
@@ -66,6 +66,8 @@ impl Batch {
                 }
                 (order, measures) => Ok(StepKind::Mail { order: Box::new(order), measures }),
             },
+            OBJECT_PROTOCOL => ObjectRestore::of_command(command, record.keyspace.id)
+                .map(|order| StepKind::Object(Box::new(order))),
             _ => transaction::Order::of_command(command, record.keyspace.id)
                 .map(|order| StepKind::Transaction(Box::new(order))),
         });
@@ -175,7 +177,7 @@ impl Machine {
         let holds_timers = shard.holds_timers();
         let (first, mut calls) = (batch.admissions.len(), batch.calls.len());
         for command in &entry.commands {
-            if matches!(command.protocol, MAIL_PROTOCOL | TRANSACTION_PROTOCOL) {
+            if matches!(command.protocol, MAIL_PROTOCOL | TRANSACTION_PROTOCOL | OBJECT_PROTOCOL) {
                 batch.admit_order(record, command, now_ms);
                 continue;
             }

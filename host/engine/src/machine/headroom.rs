@@ -18,7 +18,10 @@ use std::{
 use bytes::Bytes;
 use raft_kv_sandbox::{Call, PluginResult, without_log};
 use raft_kv_storage::{ApplyState, Overlay, RowChanges, Slot};
-use raft_kv_topology::mail::{MAIL_PROTOCOL, Order, origin_of_message};
+use raft_kv_topology::{
+    OBJECT_PROTOCOL,
+    mail::{MAIL_PROTOCOL, Order, origin_of_message},
+};
 use raft_lite::{Command, Rejection};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -95,6 +98,11 @@ impl ShardReader {
         for command in commands {
             if !verdicts.is_empty() && began.elapsed() >= TRIAL_TIME {
                 break;
+            }
+            // The restore of an object has no trial, and may add rows.
+            if command.protocol == OBJECT_PROTOCOL {
+                verdicts.push(Verdict::NoRoom);
+                continue;
             }
             let (letter, origin) = self.letter_in(command).unzip();
             let (command_bytes, command) =

@@ -1,4 +1,4 @@
-//! The commands of an entry that run one at a time: the orders of messages and transactions, and the other commands
+//! The commands of an entry that run one at a time: the orders of messages, transactions and objects, and the other commands
 //! from the first whose slot was locked when the entry began.
 //!
 //! An entry that holds some ends its batch. They run after its other commands, in the order of the log and within
@@ -16,7 +16,7 @@ use raft_lite::{Command, CommandOutcome, Entry, Rejection};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    Machine, OverlayStorage, Shard, ShardPlugin,
+    Machine, ObjectRestore, OverlayStorage, Shard, ShardPlugin,
     admission::{Batch, alone, call},
     apply::outcome_of,
     applying::scheduling_fuel,
@@ -46,6 +46,7 @@ pub(super) struct Step {
 pub(super) enum StepKind {
     Mail { order: Box<mail::Order>, measures: bool },
     Transaction(Box<transaction::Order>),
+    Object(Box<ObjectRestore>),
     Command,
 }
 
@@ -157,13 +158,20 @@ impl Steps<'_> {
         let command = &self.entry.commands[position];
         let slot = Slot(command.slot);
         let outcome = match kind {
-            StepKind::Mail { .. } | StepKind::Command if self.is_locked(slot) => {
+            StepKind::Mail { .. } | StepKind::Object(_) | StepKind::Command
+                if self.is_locked(slot) =>
+            {
                 CommandOutcome::Rejected(Rejection::Frozen)
             }
             StepKind::Mail { order, measures } => return self.apply_mail(slot, order, *measures),
             StepKind::Transaction(_) if !self.has_room() => FULL,
             StepKind::Transaction(order) => self.apply_transaction(command, position, order)?,
-            StepKind::Command if self.is_full || !self.is_within_limits() => FULL,
+            StepKind::Object(_) | StepKind::Command if self.is_full || !self.is_within_limits() => {
+                FULL
+            }
+            StepKind::Object(order) => {
+                self.once(command, |steps| steps.apply_object(slot, order))?
+            }
             StepKind::Command => self.once(command, |steps| steps.apply_command(command))?,
         };
         self.is_full |= outcome == FULL;

@@ -8,6 +8,7 @@ mod keyspaces;
 mod latest;
 mod mail;
 mod meta_rows;
+mod objects;
 mod refound;
 mod shipped;
 mod structural;

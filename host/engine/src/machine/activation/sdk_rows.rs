@@ -1,7 +1,10 @@
 //! The rows of the SDK that a trial has to understand. `docs/plugin-abi.md` has their formats.
 
+mod object_keys;
+
 use raft_kv_interface::{Holder, holds_all_of};
 
+pub(in crate::machine) use self::object_keys::ObjectKeys;
 use super::sample::excerpt;
 
 /// The first bytes of the keys of an object's tables, and of its fields.
