@@ -151,6 +151,7 @@ pub use raft_kv_proto::v1::{
 };
 pub use raft_kv_proto::v1::{
     HistorySpan, ListHistoryResponse, OpenMomentResponse, PurgeHistoryResponse, PurgingNode,
+    RestoreObjectResponse,
 };
 pub use raft_kv_tls::{ClientTls, TlsError};
 pub use scan::{Scan, ScanPages, ScanStream};

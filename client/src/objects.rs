@@ -126,6 +126,48 @@ impl Objects {
         cluster.write_within(key.as_bytes(), time, request, ask).await
     }
 
+    /// Replaces an object by its state at a moment that is [open](crate::Admin::open_moment), or deletes it if it did
+    /// not exist then. A retry takes effect once. It requires the keyspace's role `admin`.
+    ///
+    /// # Errors
+    /// [`Error::Conflict`] if the object cannot go back whole, such as with a run under way. Nothing has changed then.
+    pub async fn restore(
+        &self,
+        key: &str,
+        moment: &v1::OpenMomentResponse,
+    ) -> Result<v1::RestoreObjectResponse> {
+        self.send_restore(key, moment, false).await
+    }
+
+    /// Makes all checks of [`Objects::restore`] and gives its answer, but changes nothing.
+    pub async fn preview_restore(
+        &self,
+        key: &str,
+        moment: &v1::OpenMomentResponse,
+    ) -> Result<v1::RestoreObjectResponse> {
+        self.send_restore(key, moment, true).await
+    }
+
+    async fn send_restore(
+        &self,
+        key: &str,
+        moment: &v1::OpenMomentResponse,
+        dry_run: bool,
+    ) -> Result<v1::RestoreObjectResponse> {
+        let (cluster, time) = (&self.client.cluster, self.bind().await?);
+        let request = |once| {
+            message!(v1::RestoreObjectRequest {
+                key: key.to_owned(),
+                object_type: self.object_type.0.clone().unwrap_or_default(),
+                once: Some(once),
+                ticket: moment.ticket.clone(),
+                dry_run,
+            })
+        };
+        let ask = |channel, request| async move { objects(channel).restore(request).await };
+        cluster.write_within(key.as_bytes(), time, request, ask).await
+    }
+
     /// The plugin's name, version and interface.
     ///
     /// # Errors

@@ -42,7 +42,7 @@ pub use history::{Changes, HistoryCommand};
 pub use keyspace::{Config, CreateKeyspace, KeyspaceCommand, Quotas};
 pub use lock::Lock;
 pub use log_level::LogLevel;
-pub use object::{Method, ObjectCommand};
+pub use object::{Method, ObjectCommand, RestoreObjects};
 pub use outbox::OutboxCommand;
 pub use plugin::{Activate, Call, Checks, Logs, PluginCommand, RollBack, Rows};
 pub use timer::TimerCommand;

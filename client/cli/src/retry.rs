@@ -139,6 +139,7 @@ fn effect_of(command: &Command) -> Effect {
         Command::Delete { by_prefix, .. } if by_prefix.prefix => Effect::Repeatable,
         Command::Plugin(Plugin::Activate(switch)) if switch.checks.dry_run => Effect::Reads,
         Command::Plugin(Plugin::Rollback(switch)) if switch.checks.dry_run => Effect::Reads,
+        Command::Object(ObjectCommand::Restore(asked)) if !asked.dry_run => Effect::Writes,
         Command::Object(ObjectCommand::Call(_) | ObjectCommand::Delete { .. })
         | Command::Workflow(WorkflowCommand::Cancel { .. }) => Effect::Writes,
         Command::Workflow(WorkflowCommand::Retry { .. }) => Effect::Repeatable,

@@ -7,6 +7,7 @@
 mod delete;
 mod interfaces;
 mod list;
+mod restore;
 mod runs;
 mod transact;
 mod typed;

@@ -80,7 +80,8 @@ pub(super) fn router(doors: Doors, health: HealthReporter, paused: Arc<Paused>) 
         routing: Arc::clone(&parts.routing),
         waits: Arc::clone(&parts.waits),
     });
-    let objects = ObjectsServer::new(objects::ObjectsApi(Arc::clone(&parts.objects)));
+    let objects = objects::ObjectsApi(Arc::clone(&parts.objects), Arc::clone(&parts.admin.history));
+    let objects = ObjectsServer::new(objects);
     let transactions = transactions::TransactionsApi(Arc::clone(&parts.objects));
     let transactions = TransactionsServer::new(transactions).max_decoding_message_size(limit);
     let timers = TimersServer::new(timers::TimersApi(Arc::clone(&parts.router)));

@@ -308,7 +308,7 @@ impl Class {
             ("raftkv.v1.StateMachine", "Routing") => {
                 Class { kind: Kind::Routing, need: Need::User, ..traced }.in_keyspace()
             }
-            ("raftkv.v1.Objects", "Delete") => {
+            ("raftkv.v1.Objects", "Delete" | "Restore") => {
                 traced.role_in_keyspace(Role::Admin).audited(Audit::Change)
             }
             ("raftkv.v1.Kv" | "raftkv.v1.StateMachine" | "raftkv.v1.Objects", _) => traced,

@@ -1,6 +1,9 @@
 //! The commands on objects.
 
 use clap::{Args, Subcommand};
+use raft_kv_client::Before;
+
+use super::history::before;
 
 #[derive(Debug, Subcommand)]
 pub enum ObjectCommand {
@@ -56,8 +59,26 @@ pub enum ObjectCommand {
         #[arg(long = "type", value_name = "TYPE")]
         object_type: Option<String>,
     },
+    /// Put objects back to an earlier state from history, while the others keep their later writes.
+    Restore(RestoreObjects),
     /// List the methods of all types, with their arguments; with --output json, print the whole interface.
     Methods,
+}
+
+#[derive(Debug, Args)]
+pub struct RestoreObjects {
+    /// The objects' keys. An object that did not exist then is deleted.
+    #[arg(id = "objects", value_name = "KEY", required = true)]
+    pub keys: Vec<String>,
+    /// Go back to the last moment before this time: 2026-05-04T09:30:00Z, or 2h (ago).
+    #[arg(long, value_name = "TIME", value_parser = before)]
+    pub before: Before,
+    /// The object type; by default the plugin's main type.
+    #[arg(long = "type", value_name = "TYPE")]
+    pub object_type: Option<String>,
+    /// Say what would happen to each object, and change nothing.
+    #[arg(long)]
+    pub dry_run: bool,
 }
 
 #[derive(Debug, Args)]

@@ -1,8 +1,10 @@
 //! Commands on objects. Their JSON is the plugin's text, so that no number is rounded.
 
+mod restore;
+
 use std::io;
 
-use raft_kv_client::{Error, Objects, ShowObjectRequest};
+use raft_kv_client::{Error, Objects, RaftKVClient, ShowObjectRequest};
 use raft_kv_interface::{Interface, Kind};
 use raft_kv_proto::message;
 use raft_kv_text::escape;
@@ -24,16 +26,18 @@ pub async fn object(
     retry: &Retry,
     command: ObjectCommand,
 ) -> Result {
-    let objects = remote.connect().await?.objects();
-    on_objects(printer, retry, &objects, command).await.map_err(suggest_keyspace)
+    let client = remote.connect().await?;
+    on_objects(remote, printer, retry, &client, command).await.map_err(suggest_keyspace)
 }
 
 async fn on_objects(
+    remote: &Remote,
     printer: &mut Printer,
     retry: &Retry,
-    objects: &Objects,
+    client: &RaftKVClient,
     command: ObjectCommand,
 ) -> Result {
+    let objects = &client.objects();
     let of_type =
         |name: Option<String>| name.map_or_else(|| objects.clone(), |name| objects.of_type(name));
     match command {
@@ -88,6 +92,9 @@ async fn on_objects(
                 Output::Text => Ok(writeln!(printer.out, "deleted {}", escape(&key))?),
                 Output::Json => print_json(printer, r#"{"deleted":true}"#),
             }
+        }
+        ObjectCommand::Restore(asked) => {
+            Box::pin(restore::restore(remote, printer, client, &asked)).await
         }
         ObjectCommand::Methods => {
             let (interface, json) = interface_of(objects).await?;

@@ -68,6 +68,33 @@ impl RequestRouter {
         reply.unwrap_or_else(|| Err(ServiceError::Internal("no reply".to_owned())))
     }
 
+    /// Runs an order for the engine, within the quotas. `write` has its slot, protocol and session. If the order
+    /// could not be made, a retry still gets its first answer. The caller has checked the user's roles.
+    pub(crate) async fn order_slot(
+        &self,
+        route: &ShardRoute,
+        write: Command,
+        order: Result<Bytes, ServiceError>,
+        options: CallOptions,
+    ) -> Reply {
+        let options = CallOptions { direct: false, makes_room: false, caller: None, ..options };
+        let payload = match order {
+            Ok(payload) => payload,
+            Err(refusal) if write.session == 0 => return Err(refusal),
+            Err(refusal) => {
+                let write = Command { payload: Bytes::new(), ..write };
+                return self
+                    .answer_in(write.session, &write, options)
+                    .await
+                    .unwrap_or(Err(refusal));
+            }
+        };
+        let commands = [Command { key: Some(Bytes::new()), payload, ..write }];
+        let asked = Asked { commands: &commands, operations: &[OperationKind::Apply] };
+        let reply = self.run_on_shard(RequestKind::Apply, route, asked, options).await?.pop();
+        reply.unwrap_or_else(|| Err(ServiceError::Internal("no reply".to_owned())))
+    }
+
     /// Runs a wake that adds no data. The caller has checked the user's roles.
     pub(crate) async fn wake_slot(
         &self,

@@ -9,7 +9,7 @@ use raft_kv_proto::{
     v1::{self, objects_server::Objects},
 };
 use raft_kv_service::{
-    ListRequest, MethodCall, ObjectFront, ServiceError, ShowRequest, WriteOptions,
+    HistoryFront, ListRequest, MethodCall, ObjectFront, ServiceError, ShowRequest, WriteOptions,
 };
 use tonic::{
     Code, Request, Response, Status,
@@ -23,7 +23,7 @@ use super::{
 };
 use crate::api::audit;
 
-pub(super) struct ObjectsApi(pub(super) Arc<ObjectFront>);
+pub(super) struct ObjectsApi(pub(super) Arc<ObjectFront>, pub(super) Arc<HistoryFront>);
 
 #[raft_kv_macros::grpc_service]
 impl Objects for ObjectsApi {
@@ -94,6 +94,22 @@ impl Objects for ObjectsApi {
         response.more =
             self.0.delete(of.as_deref(), asked.key.as_bytes(), options).await.map_err(status)?;
         Ok(Response::new(response))
+    }
+
+    async fn restore(
+        &self,
+        request: Request<v1::RestoreObjectRequest>,
+    ) -> Result<Response<v1::RestoreObjectResponse>, Status> {
+        let in_metadata = OfType::of(request.metadata()).name();
+        let (call, mut asked) = (call_of(&request), request.into_inner());
+        if asked.object_type.is_empty() {
+            asked.object_type = in_metadata.unwrap_or_default();
+        }
+        let noun = if asked.object_type.is_empty() { "object" } else { asked.object_type.as_str() };
+        let mode = if asked.dry_run { " (dry run)" } else { "" };
+        audit::describe(&format!("{noun:.128} {:.256}{mode}", asked.key));
+        let options = WriteOptions { call, once: once(asked.once.take()) };
+        self.0.restore(&self.1, asked, options).await.map(Response::new).map_err(status)
     }
 
     async fn describe(

@@ -21,7 +21,7 @@ use super::{
     Access, HistoryFront,
     timeline::{has_all_slots, plugins_in},
 };
-use crate::{ServiceError, agent::ranges_in, caller};
+use crate::{KeyspaceRoute, ServiceError, agent::ranges_in, caller};
 
 /// A time may be this far ahead, since the nodes' clocks differ.
 const CLOCK_SLACK_MS: u64 = 1000;
@@ -119,6 +119,36 @@ impl HistoryFront {
         let message = "no node has that module for the moment: it is none of the moment's plugins, \
                        or the moment is no longer open or kept";
         Err(ServiceError::Conflict { message: message.to_owned() })
+    }
+
+    /// The object that `wanted` names, at an open moment of a keyspace.
+    pub(crate) async fn object(
+        &self,
+        ticket: Bytes,
+        space: &KeyspaceRoute,
+        wanted: PastOrder,
+    ) -> Result<PastReport, ServiceError> {
+        let (access, ticket) = self.redeem(ticket, &space.name).await?;
+        if ticket.keyspace != space.keyspace.id.0 {
+            let message = format!(
+                "the moment is of another keyspace than the present {}, or of an earlier one with \
+                 that name: an object goes back only within its keyspace",
+                space.name
+            );
+            return Err(ServiceError::Conflict { message });
+        }
+        let PastOrder { step, name, keyspace, cut, .. } = ticket.order(Step::Object);
+        let (order, nodes) = (PastOrder { step, name, keyspace, cut, ..wanted }, self.nodes());
+        for node in &nodes {
+            let report = self.ask(node, order.clone()).await;
+            if let Some(report) = report.filter(|report| report.is_rebuilt) {
+                return Ok(report);
+            }
+        }
+        // The node that had the slot has failed, so another takes its place.
+        self.drive(&access, &ticket, &nodes).await?;
+        let reason = "no node has the object's slot at that moment yet".to_owned();
+        Err(ServiceError::ShardUnavailable { shard: String::new(), reason })
     }
 
     /// Checks the caller's role for a ticket's keyspace. A malformed ticket is reported only to those who have the

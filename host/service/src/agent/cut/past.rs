@@ -5,9 +5,12 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use bytes::Bytes;
 use prost::Message;
 use raft_kv_engine::{Machine, PluginLabel, ShardReader};
+use raft_kv_interface::SECTION;
 use raft_kv_proto::v1::{HistoryMark, PastCursor, PastOrder, PastReport, past_order::Step};
+use raft_kv_sandbox::custom_section;
 use raft_kv_storage::{
     MarkCursor, PluginId, Rebuild, ShardDescriptor, Slot, StorageError, overlap, without,
 };
@@ -112,10 +115,28 @@ impl Cuts {
                     report.module = history.module(past.mark.point, &id)?.into();
                 }
             }
-            (Step::Look | Step::Module, None) => {}
+            (Step::Object, Some(past)) => return self.object_in(&past, order),
+            (Step::Look | Step::Module | Step::Object, None) => {}
             (Step::Purge, _) => (report.purged, report.hindrance) = history.purge_progress(),
         }
         Ok(report)
+    }
+
+    fn object_in(&self, past: &Past, order: &PastOrder) -> Result<PastReport, StorageError> {
+        let slot = Slot(order.slot);
+        let Some(reader) = past.readers().iter().find(|reader| reader.owns(slot)) else {
+            return Ok(PastReport::default());
+        };
+        let object = reader.past_object(slot, &order.object_type, &order.object_key)?;
+        let (plugin, mut mark) = (reader.shard().plugin, past.mark.clone());
+        mark.plugins.retain(|marked| marked.plugin[..] == plugin[..]);
+        let mut module = Bytes::new();
+        if order.plugin[..] != plugin[..] {
+            let whole = self.machine.storage().history().module(mark.point, &plugin)?;
+            module = Bytes::copy_from_slice(custom_section(&whole, SECTION).unwrap_or_default());
+        }
+        let (marks, object) = (vec![mark], object.encode_to_vec().into());
+        Ok(PastReport { marks, object, module, is_rebuilt: true, ..PastReport::default() })
     }
 
     /// Offers the marks that an order names, with their sizes, until `each` breaks.

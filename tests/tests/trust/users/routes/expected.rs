@@ -199,6 +199,7 @@ pub(super) const ADMIN: &[&str] = &[
     "/raftkv.v1.Admin/UploadPlugin",
     "/raftkv.v1.CallLog/List",
     "/raftkv.v1.Objects/Delete",
+    "/raftkv.v1.Objects/Restore",
     "/raftkv.v1.Outbox/List",
     "/raftkv.v1.Outbox/Remove",
     "/raftkv.v1.Outbox/Retry",
