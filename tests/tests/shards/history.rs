@@ -2,6 +2,7 @@
 
 mod look;
 mod moments;
+mod objects;
 mod oracle;
 mod purge;
 mod undo;

@@ -2,6 +2,7 @@
 
 mod faults;
 mod outages;
+mod restores;
 mod runs;
 mod stream;
 
