@@ -89,7 +89,7 @@ class Options:
     rounds: int = option(5, count, "rounds of each measurement, unless the scenario has its own")
     duration: float = option(5.0, seconds, "length of each measurement, unless the scenario has its own")
     callers: Sequence[int] = option(
-        (1, 10, 100), counts, "peers, workflows: callers; base, tls, shards, scale-out: the largest"
+        (1, 10, 100), counts, "peers, workflows: callers; base, tls, shards, scale-out, history: the largest"
     )
     keys: int = option(10_000, count, "keys of puts and gets")
     value_size: int = option(256, count, "bytes of their values")
@@ -109,8 +109,8 @@ class Options:
         (1, 10), counts, "base, shards, transactions, cores, backup, keyspace-cost: shard counts"
     )
     trials: int = option(30, count, "tls: sets of new clusters; a confidence interval requires 10")
-    records: int = option(1_000_000, count, "real-size: records of 1 kB; large and cold have other defaults")
-    settle: float = option(300.0, seconds, "real-size, large: longest wait for compactions after a run")
+    records: int = option(1_000_000, count, "real-size: records of 1 kB; large, cold and history have other defaults")
+    settle: float = option(300.0, seconds, "real-size, large, history: longest wait for compactions after a run")
     systems: Sequence[str] = option(SYSTEMS, names(SYSTEMS), "real-size, overload, recovery: systems to measure")
     workloads: Sequence[str] = option(WORKLOADS, names(WORKLOADS), "real-size: workloads")
     one_slot_records: int = option(250_000, count, "real-size: records in the one-slot keyspace, at most --records")

@@ -41,6 +41,7 @@ SIZES: dict[str, dict[str, Any]] = {
     "keyspace-cost": {"keyspaces": 1000},
     "overload": {"rounds": 1, "duration": 16.0},
     "backup": {},
+    "history": {"duration": 5.0},
     "recovery": {"rounds": 1, "duration": 35.0},
     "strain": {"rounds": 1, "duration": 15.0},
     "tls": {"trials": 10, "rounds": 1, "duration": 0.5},
