@@ -101,14 +101,16 @@ impl History {
         let mut points = self.points()?;
         points.measure(&self.database).map_err(|error| self.error(error))?;
         // Scratch databases may use most of the room that points leave, and so displace none.
-        if terms.room_beyond(5) < 0 {
+        let is_cramped = terms.room_beyond(5) < 0;
+        if is_cramped {
             points.cancel_rebuilds();
         }
         let room = terms.room() + i128::from(points.bytes() + points.scratch_bytes);
         while is_too_much(&points, terms, database_bytes) || has_more_than(&points, room) {
             self.remove_oldest(&mut points)?;
         }
-        self.spare.set(points.bytes() + points.scratch_bytes);
+        // A client that has stopped reading may keep a scratch database that was given up.
+        self.spare.set(points.bytes() + if is_cramped { 0 } else { points.scratch_bytes });
         let obstacle = if terms.time.is_zero() {
             Some(HistoryLack::Off)
         } else if is_purging {
@@ -169,7 +171,12 @@ impl Storage {
     /// Removes the history that is too old, too large or purged. Returns whether a point is due.
     pub fn trim_history(&self, terms: &HistoryTerms) -> Result<bool, StorageError> {
         let sizes = ["rocksdb.live-sst-files-size", "rocksdb.live-blob-file-size"];
-        self.history.trim(terms, sizes.into_iter().map(|name| self.property(name)).sum())
+        let database_bytes = sizes.into_iter().map(|name| self.property(name)).sum();
+        self.history.trim(terms, database_bytes).inspect_err(|error| {
+            // History that cannot be removed must neither grow nor count as free.
+            self.history.journal.note_gap(&format!("it cannot remove old history: {error}"));
+            self.history.spare.set(0);
+        })
     }
 
     /// Takes a point, which flushes the database. Writes and trims go on. Take one at a time.

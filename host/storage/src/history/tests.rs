@@ -276,3 +276,19 @@ fn the_point_after_a_purge_links_no_deleted_value() {
     drop(storage);
     assert_eq!(open(&folder).history().purge_progress().0, 1);
 }
+
+#[test]
+fn history_that_cannot_be_removed_neither_grows_nor_counts_as_free() {
+    let (_folder, storage) = with_point();
+    put_large(&storage, 0..1);
+    storage.take_point(TERMS.unix_ms).unwrap();
+    storage.trim_history(&TERMS).unwrap();
+    let history = storage.history();
+    assert!(history.spare().bytes() >= MIB);
+    let marks = history.points().unwrap().all()[0].folder.join(points::MARKS);
+    fs::remove_dir(&marks).unwrap();
+    fs::write(&marks, "no folder").unwrap();
+    storage.trim_history(&HistoryTerms { time: Duration::ZERO, ..TERMS }).unwrap_err();
+    assert_eq!(history.spare().bytes(), 0);
+    assert!(matches!(history.place(), Err(HistoryLack::Failure(_))));
+}
