@@ -26,7 +26,10 @@ use raft_kv_proto::{
 use raft_kv_storage::node_number;
 use raft_kv_topology::meta::{META_NAME, Request};
 use raft_kv_users::Role;
-use tokio::time::{sleep, timeout};
+use tokio::{
+    sync::Mutex,
+    time::{sleep, timeout},
+};
 
 use super::{BackupFront, keyspace::check_name};
 use crate::{
@@ -52,6 +55,9 @@ part! {
     pub struct HistoryFront {
         uses raft, network, machine, metrics, info, meta, routing, reads, meta_client;
         takes orders: Arc<Orders>, cuts: Arc<Cuts>, backups: Arc<BackupFront>;
+        owns
+            /// Held while marks are gathered. Days of a busy keyspace's marks are too large to have many times.
+            gathering: Mutex<()>;
     }
 }
 
@@ -220,6 +226,7 @@ impl HistoryFront {
 
     /// The marks of all nodes that answer.
     async fn timeline(&self, access: &Access) -> Timeline {
+        let _turn = self.gathering.lock().await;
         let only = access.current.filter(|_| !access.has_cluster_role).map(|id| id.0);
         let order = PastOrder { name: access.name.clone(), keyspace: only, ..PastOrder::default() };
         let nodes = self.nodes();

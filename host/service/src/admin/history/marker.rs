@@ -32,6 +32,8 @@ const MOST_JOINED: usize = 32;
 /// The attempts under way on a node, and those of them that pause writes.
 const MOST_ATTEMPTS: usize = 512;
 const MOST_CUTS: usize = 16;
+/// The blocking threads of the other attempts. They wait while a point is removed, and requests share their pool.
+const MOST_THREADS: usize = 8;
 /// A failure is reported as a fault once it has lasted this long.
 const REPORTED_AFTER: Duration = Duration::from_secs(60);
 
@@ -89,6 +91,7 @@ struct Marker {
     plans: BTreeMap<KeyspaceId, Plan>,
     attempts: JoinSet<(KeyspaceId, Ended)>,
     cuts: Arc<Semaphore>,
+    threads: Arc<Semaphore>,
     /// The point, the journal's end and the version of the routing table at the last look.
     looked: (u64, u64, u64),
     /// Since when this node has lacked a point.
@@ -103,6 +106,7 @@ impl HistoryFront {
             plans: BTreeMap::new(),
             attempts: JoinSet::new(),
             cuts: Arc::new(Semaphore::new(MOST_CUTS)),
+            threads: Arc::new(Semaphore::new(MOST_THREADS)),
             looked: (0, 0, 0),
             lacking: None,
         };
@@ -248,10 +252,11 @@ impl Marker {
         whole: Option<Arc<ShardRoute>>,
     ) {
         let (front, cuts) = (Arc::clone(&self.front), Arc::clone(&self.cuts));
+        let threads = Arc::clone(&self.threads);
         let attempt = async move {
             match whole.filter(|_| joined.len() == 1) {
                 Some(route) => {
-                    let failure = Arc::clone(&front.cuts).mark_alone(route).await.err();
+                    let failure = Arc::clone(&front.cuts).mark_alone(route, threads).await.err();
                     Ended { paused: Duration::ZERO, failure }
                 }
                 None => front.mark_together(joined, cuts).await,

@@ -197,7 +197,10 @@ impl HistoryFront {
         }
         let mut timeline = self.timeline(access).await;
         // A new mark tells since when the keyspace has been idle.
-        if timeline.ends_before(unix_ms) && self.mark_now(access).await.is_ok() {
+        if timeline.ends_before(unix_ms) {
+            drop(timeline);
+            // Without one, the answer names the newest moment.
+            _ = self.mark_now(access).await;
             timeline = self.timeline(access).await;
         }
         let name = &access.name;

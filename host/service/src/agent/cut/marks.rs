@@ -24,7 +24,7 @@ use raft_kv_storage::{
     normalized,
 };
 use raft_lite::{GroupId, Index};
-use tokio::task::spawn_blocking;
+use tokio::{sync::Semaphore, task::spawn_blocking};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Cuts, SHARD_WITHIN, by_group, position_of};
@@ -111,12 +111,18 @@ impl Cuts {
         }
     }
 
-    /// Marks a keyspace's only shard, at this node's replica. No write waits for that.
-    pub(crate) async fn mark_alone(self: Arc<Self>, route: Arc<ShardRoute>) -> Result<(), String> {
+    /// Marks a keyspace's only shard, at this node's replica. No write waits for that. `threads` bounds those
+    /// that wait for history's files.
+    pub(crate) async fn mark_alone(
+        self: Arc<Self>,
+        route: Arc<ShardRoute>,
+        threads: Arc<Semaphore>,
+    ) -> Result<(), String> {
         // A replica that lags would give the present time to an older state.
         let deadline = Some(Instant::now() + SHARD_WITHIN);
         let options = CallOptions { deadline, ..CallOptions::default() };
         self.reads.read_barrier(&route, options).await.map_err(|error| error.to_string())?;
+        let _turn = threads.acquire().await;
         let marked = spawn_blocking(move || self.mark_replica(route.group)).await;
         marked.map_err(|error| error.to_string())?
     }
