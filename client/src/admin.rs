@@ -5,6 +5,7 @@
 
 mod backup;
 mod change;
+mod follow;
 mod grants;
 mod history;
 mod join_token;
@@ -44,6 +45,7 @@ use crate::{
 
 pub use backup::ShardStream;
 pub use change::Change;
+pub use follow::ChangeStream;
 pub use grants::{Grantee, Grants};
 pub use history::Before;
 pub use join_token::JoinToken;

@@ -115,9 +115,10 @@ mod wait;
 mod watch;
 
 pub use admin::{
-    Activation, ActivationPreview, Admin, Before, Change, ClusterState, CreatedKeyspace, Grantee,
-    Grants, JoinToken, NewKeyspace, NewToken, OldTokens, PluginDetails, Quota, RebuildPreview,
-    Removal, Rollback, ShardCheck, ShardStream, TimeChange, Upload, UserRights, Users,
+    Activation, ActivationPreview, Admin, Before, Change, ChangeStream, ClusterState,
+    CreatedKeyspace, Grantee, Grants, JoinToken, NewKeyspace, NewToken, OldTokens, PluginDetails,
+    Quota, RebuildPreview, Removal, Rollback, ShardCheck, ShardStream, TimeChange, Upload,
+    UserRights, Users,
 };
 pub use atomic::{Atomic, AtomicOutcome};
 pub use client::{ClientBuilder, RaftKVClient};

@@ -170,7 +170,7 @@ impl Plan {
 }
 
 /// Refuses to leave keyspaces out. `otherwise` precedes the advice to name the keyspace.
-async fn check_alone(
+pub(crate) async fn check_alone(
     client: &RaftKVClient,
     caller: &WhoAmIResponse,
     otherwise: &str,

@@ -88,7 +88,7 @@ pub enum Error {
 }
 
 /// An error's source, which its own message omits.
-fn detail_of(error: &Error) -> String {
+pub(crate) fn detail_of(error: &Error) -> String {
     std::error::Error::source(error).map(|source| format!(" ({source})")).unwrap_or_default()
 }
 

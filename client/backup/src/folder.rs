@@ -23,7 +23,7 @@ use crate::{
     store::{Bucket, Claim, DRAFT, Disk, Entries, NewFile, Store, is_claim, is_url},
 };
 
-const ENCRYPTED: &str = ".age";
+pub(crate) const ENCRYPTED: &str = ".age";
 
 #[derive(Clone)]
 pub(crate) struct Folder {
@@ -126,8 +126,21 @@ impl Folder {
             made.claim =
                 Some(Arc::new(claim.ok_or_else(|| Error::FolderNotEmpty(self.path.clone()))?));
         }
-        made.encryption = self.encrypt_to.clone().map(|keys| Encryption::new(keys, Vec::new()));
-        Ok(made)
+        Ok(made.encrypting())
+    }
+
+    /// This folder, for writing files that are encrypted if the options have recipients.
+    pub(crate) fn encrypting(self) -> Self {
+        let encryption = self.encrypt_to.clone().map(|keys| Encryption::new(keys, Vec::new()));
+        Folder { encryption, ..self }
+    }
+
+    /// Keeps other followers out until the result is dropped; none if the store has no locks.
+    pub(crate) fn lock(&self) -> Result<Option<Claim>> {
+        self.store.lock(&self.path).map_err(|error| match error.kind() {
+            ErrorKind::WouldBlock => Error::invalid(&self.path, "another command is writing there"),
+            _ => Error::at(&self.path)(error),
+        })
     }
 
     /// This folder, for reading the encrypted backup in it.
@@ -182,6 +195,20 @@ impl Folder {
             Some(_) => self.decrypt(&sum.name),
             None => self.open_stored(sum),
         }
+    }
+
+    /// Opens a file that has its own checksums, by its stored length. It is encrypted unless `keys` is empty.
+    pub(crate) fn open_unlisted(
+        &self,
+        name: &str,
+        bytes: u64,
+        keys: Recipients,
+    ) -> Result<(PathBuf, Box<dyn Read + Send>)> {
+        let sum = |name: String| FileSum { name, bytes, xxh3: Checksum::default() };
+        let stored = vec![sum(format!("{name}{ENCRYPTED}"))];
+        let encryption = (!keys.0.is_empty()).then(|| Encryption::new(keys, stored));
+        let folder = Folder { encryption, ..self.clone() };
+        Ok((folder.path_of(name), folder.open(&sum(name.to_owned()))?))
     }
 
     pub(crate) fn decrypt(&self, name: &str) -> Result<Box<dyn Read + Send>> {
@@ -301,6 +328,7 @@ fn is_of_backup(name: &str) -> bool {
     [manifest::FILE, set::INDEX, DRAFT].contains(&name)
         || has_digits("slots-", 5, 10, ".rows")
         || has_digits("slots-", 5, 10, ".outcomes")
+        || has_digits("sorted-", 5, 10, ".rows")
         || has_digits("", 64, 16, ".wasm")
 }
 

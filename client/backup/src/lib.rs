@@ -28,6 +28,7 @@
 //!
 //! Every function that takes [`Options`] also takes `s3://BUCKET/PREFIX` as a folder, with the keys and
 //! the endpoint in the variables `AWS_*`. A [`Series`] keeps the newest backups, and [`list()`] finds them.
+//! A [`Follower`] keeps a copy a few seconds behind its keyspace, and [`Followed`] reads any time of that.
 //!
 //! *Architecture invariant:* this crate reaches a cluster only through `raft-kv-client`, and never knows
 //! what a plugin's rows mean. It holds some blocks of rows at a time, whatever the cluster's size.
@@ -41,6 +42,7 @@ mod error;
 mod export;
 mod files;
 mod folder;
+mod follow;
 mod import;
 mod keys;
 mod list;
@@ -63,6 +65,7 @@ pub use create::{create, create_before};
 pub use cut::{Consistency, MAX_PAUSE};
 pub use error::{Error, Result};
 pub use export::{Export, ExportLines};
+pub use follow::{Followed, Follower};
 pub use import::{Ambiguity, Cause, Import, ImportFormat, Imported, Place, Span, Stopped, import};
 pub use keys::{Identities, Recipients};
 pub use list::{Listed, State, describe, list, verify_stored};

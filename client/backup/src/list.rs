@@ -9,6 +9,7 @@ use crate::{
     error::{Error, Result},
     files::blocking,
     folder::Folder,
+    follow::{Chain, is_chain},
     manifest,
     options::{Options, Stage},
     series::{self, UNFINISHED},
@@ -41,6 +42,8 @@ pub struct Listed {
     pub bytes: u64,
     /// The number of replicated users in it. Only a set has any.
     pub users: usize,
+    /// The time up to which a [`Follower`](crate::Follower) has added its changes, by the cluster's clock.
+    pub followed_unix_ms: Option<u64>,
 }
 
 /// The state of a [`Listed`] backup.
@@ -98,6 +101,12 @@ impl Listed {
                 folder.check_length(file, found.get(&file.name).copied())?;
                 self.bytes += file.bytes;
             }
+        }
+        if is_chain(self.name())
+            && let Some(Chain { head, .. }) = Chain::read(folder)?
+        {
+            self.followed_unix_ms = Some(head.until_unix_ms);
+            self.bytes += head.bytes;
         }
         Ok(())
     }

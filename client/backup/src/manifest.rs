@@ -22,6 +22,7 @@ use crate::{
     error::{Error, Result},
     files,
     folder::Folder,
+    follow::is_chain,
     outline::Outline,
     series, set,
 };
@@ -240,6 +241,9 @@ impl Manifest {
         let problem = match entries.folders.iter().any(|name| series::time_of(name).is_some()) {
             true => {
                 "is missing: this is a series, so name a backup that `backup list` shows, or use `restore FOLDER --before now`"
+            }
+            false if entries.folders.iter().any(|name| is_chain(name)) => {
+                "is missing: this is a followed copy, so use `restore FOLDER --before now`, or a time"
             }
             false => "is missing: the backup did not finish, or this is another folder",
         };

@@ -66,6 +66,8 @@ pub enum Stage {
     Comparing,
     /// The shards are opened to clients.
     Opening,
+    /// The changes of a followed copy are laid over its backup.
+    Folding,
 }
 
 impl Options {
@@ -219,6 +221,7 @@ impl fmt::Display for Stage {
             Stage::Writing => "writing to the cluster",
             Stage::Comparing => "comparing the cluster with the backup",
             Stage::Opening => "opening the shards",
+            Stage::Folding => "applying the copied changes",
         })
     }
 }

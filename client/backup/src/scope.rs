@@ -123,7 +123,7 @@ impl Scope {
     }
 }
 
-fn unless_default(events: String) -> Option<String> {
+pub(crate) fn unless_default(events: String) -> Option<String> {
     Some(events)
         .filter(|mode| mode.parse().is_ok_and(|mode: EventMode| mode != EventMode::default()))
 }

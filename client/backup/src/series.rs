@@ -82,9 +82,7 @@ impl Series {
     /// [`Error::NotPruned`] if the new backup is intact.
     pub async fn add(&self, client: &RaftKVClient, options: &Options) -> Result<Added> {
         let folder = Folder::at(&self.path, options)?;
-        let time = DateTime::<Utc>::from(SystemTime::now()).format(TIME).to_string();
-        let new =
-            Member { series: folder, name: format!("{time}-{:08x}", UnwrapErr(SysRng).next_u32()) };
+        let new = Member { series: folder, name: new_name() };
         let is_encrypted = options.recipients.is_some();
         let new = blocking(move || new.begin(is_encrypted).map(|()| new)).await?;
         let (written, keep) = (self.write(client, &new, options).await, self.keep);
@@ -161,6 +159,12 @@ impl Series {
 fn is_of_one_keyspace(error: &Error) -> bool {
     let Error::InKeyspace { cause, .. } = error else { return false };
     matches!(**cause, Error::Cluster(_) | Error::Refused(_) | Error::NotOneMoment(_))
+}
+
+/// A name with the present time.
+pub(crate) fn new_name() -> String {
+    let time = DateTime::<Utc>::from(SystemTime::now()).format(TIME);
+    format!("{time}-{:08x}", UnwrapErr(SysRng).next_u32())
 }
 
 /// The time in the name of a series' backup, in milliseconds since 1970; none for other names.

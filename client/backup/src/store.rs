@@ -35,6 +35,11 @@ pub(crate) trait Store: Send + Sync + RefUnwindSafe {
     /// None if the folder has files, or another writer.
     fn claim(&self, folder: &Path) -> io::Result<Option<Claim>>;
 
+    /// A lock that ends with its process; none if the store has no locks. [`io::ErrorKind::WouldBlock`] if it is taken.
+    fn lock(&self, _folder: &Path) -> io::Result<Option<Claim>> {
+        Ok(None)
+    }
+
     fn create(&self, file: &Path) -> io::Result<Box<dyn NewFile>>;
 
     /// Adds a small file atomically. It is durable then, and so are the finished files beside it.

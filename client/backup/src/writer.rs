@@ -12,7 +12,7 @@ use crate::{
     error::{Error, Result},
     files::{self, RowWriter},
     folder::Folder,
-    manifest::{Manifest, Module},
+    manifest::{Digests, FileSum, Manifest, Module},
 };
 
 /// A backup that is being written. The folder has no manifest before [`Writer::finish`].
@@ -57,14 +57,12 @@ impl Writer {
         fill: impl FnOnce(&mut PartWriter) -> Result<(), E>,
     ) -> Result<(), E> {
         let slot = shard.slots.first().map_or(0, |range| range.start);
-        let file = RowWriter::create(&self.folder, &format!("slots-{slot:05}.rows"))?;
-        let mut part = PartWriter { file, slot, block: Vec::new() };
+        let mut part = PartWriter::create(&self.folder, &format!("slots-{slot:05}.rows"))?;
         fill(&mut part)?;
-        part.end_block()?;
         let slots = shard.slots.iter().map(|range| [range.start, range.end]).collect();
         let plugin = shard.plugin.clone().unwrap_or_default();
         self.manifest.feature_level = self.manifest.feature_level.max(shard.feature_level);
-        self.manifest.parts.push(part_of(shard, plugin, slots, part.file.finish()?));
+        self.manifest.parts.push(part_of(shard, plugin, slots, part.finish()?));
         Ok(())
     }
 
@@ -78,6 +76,16 @@ impl Writer {
 }
 
 impl PartWriter {
+    pub(crate) fn create(folder: &Folder, name: &str) -> Result<Self> {
+        Ok(PartWriter { file: RowWriter::create(folder, name)?, slot: 0, block: Vec::new() })
+    }
+
+    /// As [`RowWriter::finish`].
+    pub(crate) fn finish(mut self) -> Result<(FileSum, Digests)> {
+        self.end_block()?;
+        self.file.finish()
+    }
+
     /// Adds a row. Rows must come in the order of their slots, and then of their keys.
     pub fn push(&mut self, slot: u32, key: &[u8], value: &[u8]) -> Result<()> {
         if slot != self.slot

@@ -32,7 +32,9 @@ use raft_kv_proto::keyspace::check_keyspace_name;
 
 use crate::Failure;
 
-pub use backup::{Access, BackupCommand, CreateBackup, EtcdAccess, Export, Import, Rate, Restore};
+pub use backup::{
+    Access, BackupCommand, CreateBackup, EtcdAccess, Export, FollowBackup, Import, Rate, Restore,
+};
 pub use certs::{Certs, CertsCommand, Lifetime};
 pub use cluster::{
     BalancerCommand, ClusterCommand, NodeCommand, OperationCommand, Replica, ShardChange,

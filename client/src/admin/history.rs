@@ -127,7 +127,7 @@ impl Admin {
         keyspace.or(self.cluster.keyspace.name()).unwrap_or_default().to_owned()
     }
 
-    fn history_time(&self) -> Duration {
+    pub(super) fn history_time(&self) -> Duration {
         self.cluster.request_timeout + EXTRA_TIME
     }
 }

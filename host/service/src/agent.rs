@@ -26,7 +26,7 @@ use plugins::Trials;
 use replicas::{Founder, Replicas};
 
 pub use control::Control;
-pub(super) use cut::{Cuts, LONGEST_PAUSE, ranges_in};
+pub(super) use cut::{Cuts, LONGEST_PAUSE, ranges_in, shard_position};
 pub use dispatch::Dispatcher;
 pub use health::Health;
 pub use inspect::{History, NodeHistory, NodeSample};

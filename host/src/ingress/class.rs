@@ -353,6 +353,9 @@ impl Class {
             ("raftkv.v1.History", "Mark" | "Open" | "DownloadModule") => {
                 Class { need: Need::User, ..traced }.audited(Audit::Change)
             }
+            ("raftkv.v1.History", "Follow") => {
+                Class { need: Need::User, ..traced }.audited(Audit::Stream)
+            }
             ("raftkv.v1.History", "Reach") => traced.role(Role::Monitor).audited(Audit::Read),
             ("raftkv.v1.Users", "WhoAmI") => Class { need: Need::User, ..self },
             ("raftkv.v1.Users", "List") => traced.audited(Audit::Read),

@@ -21,6 +21,7 @@ mod reader;
 mod records;
 mod retention;
 mod scratch;
+mod stretch;
 #[cfg(test)]
 mod tests;
 
@@ -40,6 +41,7 @@ use journal::Journal;
 use points::Points;
 use purge::Purges;
 use records::RecordKind;
+use stretch::Replacements;
 
 pub use events::{EventRecords, JournalSegment};
 pub use journal::JournalPlace;
@@ -47,6 +49,7 @@ pub use marks::{MarkCursor, NewMark};
 pub use purge::Scrub;
 pub use retention::{HistoryTerms, remove_history};
 pub use scratch::Rebuild;
+pub use stretch::SlotChange;
 
 /// The journal's buffer holds as much as the memtables, and at least this.
 const LEAST_BUFFER_BYTES: usize = 8 << 20;
@@ -76,6 +79,7 @@ pub struct History {
     points: Mutex<Option<Points>>,
     status: Mutex<Status>,
     spare: Arc<Spare>,
+    replacements: Replacements,
 }
 
 /// The findings of the last trim, and the rest of the state that is read without waiting for the disk.
@@ -102,6 +106,7 @@ impl History {
             points: Mutex::default(),
             status: Mutex::new(Status { purges: Purges::load(&folder), ..Status::default() }),
             spare: Arc::new(Spare::new(database.to_owned())),
+            replacements: Replacements::default(),
             folder,
         }
     }
@@ -129,6 +134,7 @@ impl History {
     /// Call once a snapshot has replaced these slots. They get no marks until the next point.
     pub(crate) fn note_replaced(&self, slots: &[SlotRange]) {
         self.journal.note_replaced(slots);
+        self.replacements.note(slots, self.journal.end());
     }
 
     /// The journal's end, which is after every write that a reader has seen so far.

@@ -1,5 +1,6 @@
 //! History: the earlier states that the nodes keep, and their backups and restores.
 
+mod follow;
 mod look;
 mod moments;
 mod objects;

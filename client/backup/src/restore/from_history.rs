@@ -20,6 +20,7 @@ use crate::{
     error::{Error, Result},
     files::blocking,
     folder::Folder,
+    follow::Followed,
     manifest::{Checksum, Manifest},
     moment::Moment,
     options::Options,
@@ -57,17 +58,25 @@ pub struct FromHistory {
     before: Before,
     work_dir: PathBuf,
     keyspace: Option<String>,
+    followed: Option<Followed>,
 }
 
 impl FromHistory {
     /// The last moment at or before a time. The work folder may be a URL of S3.
     pub fn new(before: Before, work_dir: impl Into<PathBuf>) -> Self {
-        FromHistory { before, work_dir: work_dir.into(), keyspace: None }
+        FromHistory { before, work_dir: work_dir.into(), keyspace: None, followed: None }
     }
 
     /// Takes the moment from the keyspace that had this name at that time, instead of the client's.
     pub fn keyspace(mut self, name: impl Into<String>) -> Self {
         self.keyspace = Some(name.into());
+        self
+    }
+
+    /// Takes the moment from a followed copy, as [`Followed::back_up`] does. Unless the client names a keyspace, it
+    /// goes to the one that was copied.
+    pub fn followed(mut self, copy: Followed) -> Self {
+        self.followed = Some(copy);
         self
     }
 
@@ -157,6 +166,7 @@ struct Job<'a> {
     name: String,
     destination: Destination,
     source: String,
+    followed: Option<Followed>,
     before: Before,
     folder: Folder,
     options: &'a Options,
@@ -165,21 +175,26 @@ struct Job<'a> {
 impl<'a> Job<'a> {
     async fn new(asked: &FromHistory, client: &RaftKVClient, options: &'a Options) -> Result<Self> {
         check_keys(options)?;
-        let (client, name) = match client.keyspace_name() {
-            Some(name) => (client.clone(), name.to_owned()),
-            None => {
+        let followed = asked.followed.clone();
+        let copied = followed.as_ref().map(|copy| copy.keyspace().to_owned());
+        let (client, name) = match (client.keyspace_name(), &copied) {
+            (Some(name), _) => (client.clone(), name.to_owned()),
+            (None, Some(name)) => (client.keyspace(name), name.clone()),
+            (None, None) => {
                 let name = persist(options, || client.current_keyspace()).await?.name;
                 (client.keyspace(&name), name)
             }
         };
-        let (source, before) = (asked.keyspace.as_ref().unwrap_or(&name).clone(), asked.before);
+        let source = copied.unwrap_or_else(|| asked.keyspace.as_ref().unwrap_or(&name).clone());
+        let before = asked.before;
         check_keyspace_name(&source).map_err(Error::Invalid)?;
         let destination = Destination::of(&client, &name, options).await?;
         let admin = client.admin();
         let cluster = persist(options, || admin.cluster_for(DEFAULT_KEYSPACE)).await?.cluster_id;
-        let request = Checksum(xxh3_64(format!("{cluster} {source} {before:?}").as_bytes()));
+        let request =
+            Checksum(xxh3_64(format!("{cluster} {source} {before:?} {followed:?}").as_bytes()));
         let folder = Folder::at(&asked.work_dir.join(format!("{name}.moment-{request}")), options)?;
-        Ok(Job { client, name, destination, source, before, folder, options })
+        Ok(Job { client, name, destination, source, followed, before, folder, options })
     }
 
     /// Has the folder hold the moment. The keyspace is not changed.
@@ -202,6 +217,12 @@ impl<'a> Job<'a> {
                     self.folder.path().display()
                 )));
             }
+        }
+        if let Some(copy) = &self.followed {
+            let (choice, source) = (copy.choose(self.before)?, &self.source);
+            let time = rfc3339_millis(choice.unix_ms);
+            self.options.notify(&format!("restoring the state of keyspace {source} at {time}"));
+            return self.refill(copy.write(choice, self.folder.path(), self.options)).await;
         }
         let reader = self.client.keyspace(&self.source);
         let moment = Moment::open(&reader, self.before, self.options).await?;
@@ -233,9 +254,14 @@ impl<'a> Job<'a> {
         }
         let kind = if info.is_deleted { "the deleted keyspace" } else { "keyspace" };
         self.options.notify(&format!("restoring the state of {kind} {source} at {time}"));
+        self.refill(moment.back_up(self.folder.path(), None)).await
+    }
+
+    /// Empties the folder, and then has a backup written into it.
+    async fn refill(&self, writing: impl Future<Output = Result<Manifest>>) -> Result<()> {
         let folder = self.folder.clone();
         blocking(move || folder.clear()).await?;
-        let written = moment.back_up(self.folder.path(), None).await;
+        let written = Box::pin(writing).await;
         if written.is_err() {
             self.remove_folder().await;
         }

@@ -48,6 +48,15 @@ impl Store for Disk {
         Ok((is_empty && !is_taken).then(|| Box::new(lock) as Claim))
     }
 
+    fn lock(&self, folder: &Path) -> io::Result<Option<Claim>> {
+        let lock = File::open(folder)?;
+        match lock.try_lock() {
+            Ok(()) => Ok(Some(Box::new(Lock(lock)))),
+            Err(TryLockError::WouldBlock) => Err(ErrorKind::WouldBlock.into()),
+            Err(TryLockError::Error(_)) => Ok(None),
+        }
+    }
+
     /// Fails on an existing file, which may be hard-linked to a base.
     fn create(&self, file: &Path) -> io::Result<Box<dyn NewFile>> {
         let file = File::options().write(true).create_new(true).mode(0o600).open(file)?;

@@ -12,11 +12,13 @@ use super::history::before;
 pub enum BackupCommand {
     /// Back up a keyspace and its plugins into a new folder or to S3, while it serves.
     Create(CreateBackup),
+    /// Keep a copy of a keyspace at most 10 s behind it, in a folder or in S3, until stopped.
+    Follow(FollowBackup),
     /// List the backups in a folder or in S3; this needs no cluster.
     List {
         /// The folder above the backups, or `s3://BUCKET/PREFIX`.
         dir: PathBuf,
-        /// Exit with 4 unless a complete backup of one moment is at most this old, such as 2h.
+        /// Exit with 4 unless a complete backup of one moment, or a followed copy, is at most this old, such as 2h.
         #[arg(long, value_name = "DURATION", value_parser = super::ttl)]
         max_age: Option<Duration>,
         /// Let --max-age also count backups that are not one moment, such as those of --no-pause.
@@ -80,6 +82,23 @@ pub struct CreateBackup {
 }
 
 #[derive(Debug, clap::Args)]
+pub struct FollowBackup {
+    /// The folder, or `s3://BUCKET/PREFIX`: new, empty, or with an earlier copy of this keyspace.
+    pub dir: PathBuf,
+    /// Keep each time restorable for this long (default: 72h).
+    #[arg(long, value_name = "DURATION", value_parser = super::ttl)]
+    pub keep_for: Option<Duration>,
+    /// Encrypt the copy to the public keys of age in this file.
+    #[arg(long, value_name = "FILE")]
+    pub recipients: Option<PathBuf>,
+    /// Without AWS_ACCESS_KEY_ID, fetch keys for S3 for the role of this machine or pod.
+    #[arg(long)]
+    pub machine_credentials: bool,
+    #[command(flatten)]
+    pub rate: Rate,
+}
+
+#[derive(Debug, clap::Args)]
 pub struct Access {
     /// Decrypt backups with the secret keys of age in this file.
     #[arg(long, value_name = "FILE")]
@@ -108,7 +127,7 @@ pub struct Restore {
     /// Encrypt the saved data, and a moment's files, to the public keys of age in this file (default: those of --identity, if the backup is encrypted).
     #[arg(long, value_name = "FILE", requires = "writes_files")]
     pub recipients: Option<PathBuf>,
-    /// Restore the last moment of history, or the newest backup of one moment below the folder, from before this time: 2026-05-04T09:30:00Z, 2h (ago), or now.
+    /// Restore the last moment of history or of a followed copy, or the newest backup of one moment below the folder, from before this time: 2026-05-04T09:30:00Z, 2h (ago), or now.
     #[arg(long, value_name = "TIME", value_parser = before, conflicts_with = "abort")]
     pub before: Option<Before>,
     /// Take the moment from the history of this keyspace, which may be deleted. The copy in --keyspace is paused until `keyspace resume`.
@@ -116,7 +135,7 @@ pub struct Restore {
     #[arg(conflicts_with_all = ["dir", "abort", "users", "only_users"])]
     pub from_keyspace: Option<String>,
     /// Keep a moment's files below this folder, or `s3://BUCKET/PREFIX`, until it is restored (default: the working directory).
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["dir", "abort"])]
+    #[arg(long, value_name = "DIR", requires = "before", conflicts_with = "abort")]
     pub work_dir: Option<PathBuf>,
     /// Let --before also choose a backup that is not one moment.
     #[arg(long, requires = "before")]

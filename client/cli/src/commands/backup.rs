@@ -1,5 +1,6 @@
 //! Commands that back up and restore.
 
+mod follow;
 mod from_history;
 mod list;
 mod replace;
@@ -12,7 +13,8 @@ use std::{
 };
 
 use raft_kv_backup::{
-    self as backup, Identities, Listed, Manifest, Options, Recipients, Restored, Series, Totals,
+    self as backup, Followed, Identities, Listed, Manifest, Options, Recipients, Restored, Series,
+    Totals,
 };
 use raft_kv_client::RaftKVClient;
 use serde_json::{Value, json};
@@ -59,12 +61,20 @@ pub async fn backup(
                 None => back_up(remote, &create, &options).await?,
             }
         }
+        BackupCommand::Follow(follow) => {
+            return until_signal(Box::pin(follow::follow(remote, printer, follow))).await;
+        }
         BackupCommand::List { dir, max_age, any_moment, access } => {
             let options = accessing(remote, &access, &NO_LIMIT)?;
             return list_backups(printer, &dir, (max_age, any_moment), &options).await;
         }
         BackupCommand::Verify { dir, access } => {
             let options = accessing(remote, &access, &NO_LIMIT)?;
+            if let Some(copy) = Followed::find(&dir, &options).await? {
+                let all = copy.verify(&options).await?;
+                let intact = |manifest| summary(manifest, "and its changes are intact");
+                return print_backups(printer, all.iter().map(intact).collect());
+            }
             let found = backup::describe(&dir, &options).await?;
             if found.is_encrypted && access.identity.is_none() {
                 backup::verify_stored(&dir, &options).await?;
@@ -170,6 +180,12 @@ pub async fn restore(remote: &Remote, printer: &mut Printer, restore: Restore) -
         }
     };
     super::etcd::refuse_snapshot(dir)?;
+    if let Some(before) = restore.before
+        && let Some(copy) = Followed::find(dir, &options).await?
+    {
+        let restored = follow::restore(remote, &client, (&restore, before, copy), &options);
+        return print_backups(printer, vec![Box::pin(restored).await?]);
+    }
     let found = match restore.before {
         Some(time) => newest_before(printer, (time, restore.any_moment), dir, &options).await?,
         None => backup::describe(dir, &options).await?,

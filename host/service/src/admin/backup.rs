@@ -26,7 +26,7 @@ use raft_kv_proto::{
     v1,
 };
 use raft_kv_sandbox::ModuleHash;
-use raft_kv_storage::{Phase, ShardDescriptor, Slot, SlotRange};
+use raft_kv_storage::{ShardDescriptor, Slot, SlotRange};
 use raft_kv_topology::{Keyspace, PluginId, meta::Table};
 use raft_kv_users::Role;
 use raft_lite::{GroupId, Permit, RequestError, Tenant};
@@ -40,7 +40,7 @@ pub use forward::BackupStream;
 use super::Confirmations;
 use crate::{
     Admission, Caller, Consistency, ServiceError,
-    agent::{Cuts, Orders},
+    agent::{Cuts, Orders, shard_position},
     caller, current_keyspace,
     part::part,
     routing::ShardRoute,
@@ -172,8 +172,7 @@ impl BackupFront {
             let rows = ShardRows::new(reader, is_wanted)?
                 .with_mail(with_mail)
                 .with_outcomes(with_outcomes);
-            let position =
-                message!(v1::ShardPosition { feature_level, ..position_of(&rows, keyspace)? });
+            let position = message!(v1::ShardPosition { feature_level, ..position_of(&rows)? });
             // Also if none waits: a shard that was read earlier may lack a message that is settled by now.
             let loses_mail = with_rows && !with_mail && rows.has_sent()?;
             Ok((rows, position, loses_mail))
@@ -205,7 +204,7 @@ impl BackupFront {
     }
 
     /// Rows bypass a keyspace's own users, so they are only for a user of the node.
-    async fn check_stranger(&self, keyspace: Keyspace) -> Result<(), ServiceError> {
+    pub(super) async fn check_stranger(&self, keyspace: Keyspace) -> Result<(), ServiceError> {
         let entrance = self.meta.enforcement.entrance();
         if caller::user().is_some() || !entrance.has_own_users(keyspace.id).await? {
             return Ok(());
@@ -348,38 +347,8 @@ async fn off_thread<T: Send + 'static>(
     read.map_err(|error| ServiceError::of_query(error, shard))
 }
 
-fn position_of(rows: &ShardRows, keyspace: Keyspace) -> Result<v1::ShardPosition, QueryError> {
-    let (shard, state) = (rows.shard(), rows.state());
-    let label = rows.plugin_label().ok_or(QueryError::NoShard(shard.group))?;
-    let range =
-        |range: &SlotRange| message!(v1::SlotRange { start: range.start.0, end: range.end.0 });
-    let (restoring, is_sealed) = match shard.phase {
-        Phase::Restoring { backup, is_sealed } => (Some(backup.0), is_sealed),
-        _ => (None, false),
-    };
-    Ok(message!(v1::ShardPosition {
-        shard: shard.name.clone(),
-        group: shard.group.0,
-        slots: keyspace.relative_ranges(&shard.slots).iter().map(range).collect(),
-        applied_index: state.applied.index.0,
-        state_hash: state.state_hash,
-        index_base: shard.index_base,
-        time_unix_ms: state.time_ms,
-        plugin: Some(message!(v1::PluginInfo {
-            name: label.name,
-            version: label.version,
-            sha256: ModuleHash(shard.plugin).to_string(),
-        })),
-        fuel: shard.allowance.fuel,
-        memory_bytes: shard.allowance.memory_bytes,
-        fresh_instances: shard.allowance.fresh_instances,
-        is_empty: rows.is_empty()?,
-        restoring,
-        is_sealed,
-        feature_level: 0,
-        restored_from: shard.lineage.restored_from.map(|backup| backup.0),
-        config: shard.config.clone(),
-        keyspace_id: Some(keyspace.id.0),
-        first_slot: keyspace.first.0,
-    }))
+fn position_of(rows: &ShardRows) -> Result<v1::ShardPosition, QueryError> {
+    let label = rows.plugin_label().ok_or(QueryError::NoShard(rows.shard().group))?;
+    let position = shard_position(rows.shard(), rows.state(), label);
+    Ok(message!(v1::ShardPosition { is_empty: rows.is_empty()?, ..position }))
 }

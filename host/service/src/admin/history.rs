@@ -4,6 +4,7 @@
 //! Roles go by a keyspace's name, and history by its id. A role on a name opens only the history of the keyspace that
 //! has the name now.
 
+mod follow;
 mod marker;
 mod open;
 mod purge;
@@ -38,6 +39,7 @@ use crate::{
     caller,
     part::part,
 };
+pub use follow::ChangeStream;
 use timeline::Timeline;
 
 /// A node that takes longer counts as missing.
@@ -53,7 +55,7 @@ const MOST_SPANS: usize = 1000;
 part! {
     /// Handles requests about history, and takes marks.
     pub struct HistoryFront {
-        uses raft, network, machine, metrics, info, meta, routing, reads, meta_client;
+        uses raft, network, machine, metrics, info, meta, routing, admission, reads, meta_client;
         takes orders: Arc<Orders>, cuts: Arc<Cuts>, backups: Arc<BackupFront>;
         owns
             /// Held while marks are gathered. Days of a busy keyspace's marks are too large to have many times.
@@ -143,22 +145,30 @@ impl HistoryFront {
         before_operation: &str,
         within: Duration,
     ) -> Result<u64, ServiceError> {
+        let terms =
+            CutOrder { before_operation: before_operation.to_owned(), ..CutOrder::default() };
+        Ok(self.mark_with(keyspace, terms, within).await?.moment_unix_ms)
+    }
+
+    /// Takes a mark that someone waits for. The answer's `cut` is the mark's id.
+    async fn mark_with(
+        &self,
+        keyspace: KeyspaceId,
+        terms: CutOrder,
+        within: Duration,
+    ) -> Result<v1::TakeCutResponse, ServiceError> {
         let refusal = |cause: &str| format!("the keyspace's present state cannot be kept: {cause}");
         if let Some(cause) = self.why_not_whole(keyspace) {
             return Err(ServiceError::Conflict { message: refusal(cause) });
         }
-        let terms = CutOrder {
-            purpose: Purpose::Mark.into(),
-            max_pause_ms: ASKED_PAUSE_MS,
-            before_operation: before_operation.to_owned(),
-            ..CutOrder::default()
-        };
+        let terms =
+            CutOrder { purpose: Purpose::Mark.into(), max_pause_ms: ASKED_PAUSE_MS, ..terms };
         // The caller may have no role in the keyspaces that grants join with it, so those do not pause.
         let (began, alone) = (Instant::now(), BTreeSet::from([keyspace]));
         loop {
             let taken = self.backups.take_mark(&alone, terms.clone()).await?;
             if taken.moment_unix_ms != 0 {
-                return Ok(taken.moment_unix_ms);
+                return Ok(taken);
             } else if !taken.retryable {
                 return Err(ServiceError::Conflict { message: refusal(&taken.failure) });
             } else if began.elapsed() + ATTEMPT_EVERY >= within {

@@ -4,6 +4,7 @@ mod marks;
 mod past;
 mod pauses;
 mod pins;
+mod trails;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,6 +27,7 @@ use crate::{CallOptions, Consistency, KeyspaceId, ShardRoute, part::part};
 
 pub(crate) use marks::ranges_in;
 pub(crate) use pauses::LONGEST_PAUSE;
+pub(crate) use trails::shard_position;
 
 /// A shard that takes longer is left out of a report.
 const SHARD_WITHIN: Duration = Duration::from_secs(2);
@@ -45,7 +47,8 @@ part! {
     /// The cuts that this node takes part in. They are kept in memory only.
     pub(crate) struct Cuts {
         uses raft, machine, metrics, routing, gate, reads;
-        owns pauses: Arc<pauses::Pauses>, pins: Arc<pins::Pins>, notes: marks::Notes;
+        owns pauses: Arc<pauses::Pauses>, pins: Arc<pins::Pins>, notes: marks::Notes,
+            trails: trails::Trails;
     }
 }
 

@@ -1,4 +1,4 @@
-//! The metrics of keyspaces: thirteen lines for each, and one for each shard outside `default`.
+//! The metrics of keyspaces: fourteen lines for each, and one for each shard outside `default`.
 
 use std::sync::{
     Arc,
@@ -15,6 +15,8 @@ pub struct KeyspaceCounts {
     pub(crate) admitted: AtomicU64,
     pub(crate) over_rate: AtomicU64,
     pub(crate) over_bytes: AtomicU64,
+    /// The time up to which a follower has copied it, in milliseconds since 1970.
+    pub(crate) followed_ms: AtomicU64,
 }
 
 /// A keyspace at the time of a scrape.
@@ -57,6 +59,10 @@ pub(super) fn write(page: &mut Page, keyspaces: &[KeyspaceFigures]) {
     gauge("raftkv_keyspace_max_bytes", "A keyspace's byte quota; 0 for none", |one| one.max_bytes);
     let help = "1 if a keyspace refuses writes because of its byte quota";
     gauge("raftkv_keyspace_full", help, |one| one.is_full.into());
+    let help = "Time up to which backup follow has copied a keyspace; 0 if this node knows of none";
+    gauge("raftkv_keyspace_followed_timestamp_seconds", help, |one| {
+        one.counts.followed_ms.load(Relaxed) / 1000
+    });
     let help = "A keyspace's waiting messages in the shards that this node leads";
     gauge("raftkv_outbox_waiting_messages", help, |one| one.backlog.waiting);
     let help = "A keyspace's dead letters in the shards that this node leads";

@@ -72,7 +72,12 @@ async fn sample(client: &RaftKVClient) -> Option<Sample> {
 }
 
 /// The outcomes do not matter: a moment has whatever took effect.
-async fn write(client: &RaftKVClient, name: &str, mut rng: StdRng, is_over: &Cell<bool>) {
+pub(super) async fn write(
+    client: &RaftKVClient,
+    name: &str,
+    mut rng: StdRng,
+    is_over: &Cell<bool>,
+) {
     let (client, pace) = (client.keyspace(name), Pace::new(KEYSPACES.len()));
     while !is_over.get() {
         let [one, other] = [0..20_u8, 20..40].map(|keys| format!("k{}", rng.random_range(keys)));
@@ -87,7 +92,7 @@ async fn write(client: &RaftKVClient, name: &str, mut rng: StdRng, is_over: &Cel
 }
 
 /// Splits, merges and moves a shard of a keyspace.
-async fn reshape(admin: &Admin, name: &str, mut rng: StdRng) {
+pub(super) async fn reshape(admin: &Admin, name: &str, mut rng: StdRng) {
     for kind in [Reshape::Split, Reshape::Move, Reshape::Merge] {
         eventually(format!("a {kind:?} in {name}"), ENDS_WITHIN, async || {
             let state = admin.cluster_for(name).await.ok()?;

@@ -33,13 +33,23 @@ pub(super) async fn restore(
         Some(name) => name.clone(),
         None => client.current_keyspace().await?.name,
     };
+    restore_into(remote, (client, &name), (restore, past), options).await
+}
+
+/// Restores a moment into the keyspace of this name, which is the client's or the moment's own.
+pub(super) async fn restore_into(
+    remote: &Remote,
+    (client, name): (&RaftKVClient, &str),
+    (restore, past): (&Restore, FromHistory),
+    options: &Options,
+) -> Result<Summary> {
     let (manifest, saved) = if restore.replace {
-        let save_to = restore.save_to.clone().unwrap_or_else(|| default_folder(&name));
+        let save_to = restore.save_to.clone().unwrap_or_else(|| default_folder(name));
         let replaced = past.replace(client, &save_to, options).await?;
         (replaced.manifest, replaced.saved)
     } else {
         (past.restore(client, options).await?, None)
     };
     let summary = with_moment(placed(remote, &manifest, "is restored"), &manifest);
-    Ok(paused(with_saved(summary, &name, saved), &name))
+    Ok(paused(with_saved(summary, name, saved), name))
 }

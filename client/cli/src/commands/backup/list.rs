@@ -28,7 +28,9 @@ pub async fn list_backups(
     let header = ["BACKUP", "TAKEN", "STATE", "SIZE", "ENCRYPTED", "ONE MOMENT", "KEYSPACES"];
     let mut rows = vec![header.map(str::to_owned)];
     rows.extend(all.iter().map(row));
-    let printed = printer.print(&text::table(&rows), all.iter().map(object));
+    let mut table = text::table(&rows);
+    table.extend(all.iter().filter_map(coverage));
+    let printed = printer.print(&table, all.iter().map(object));
     max_age.map_or(Ok(()), |limit| check_age(&all, dir, limit, any_moment)).and(printed)
 }
 
@@ -89,7 +91,8 @@ fn warn_of_unusable(printer: &Printer, all: &[Listed]) {
 fn check_age(all: &[Listed], dir: &Path, limit: Duration, any_moment: bool) -> Result {
     let now = unix_ms(SystemTime::now());
     let counts = |one: &&Listed| one.state == State::Complete && (one.is_one_moment || any_moment);
-    let times = all.iter().filter(counts).map(|one| one.created_unix_ms);
+    let times =
+        all.iter().filter(counts).map(|one| one.followed_unix_ms.unwrap_or(one.created_unix_ms));
     let kind = if any_moment { "" } else { " of one moment" };
     let newest = match times.filter(|time| *time <= now + CLOCK_SKEW_MS).max() {
         Some(time) if Duration::from_millis(now.saturating_sub(time)) <= limit => return Ok(()),
@@ -113,6 +116,14 @@ fn state(one: &Listed) -> &'static str {
         State::Unfinished => "unfinished",
         _ => "unusable",
     }
+}
+
+/// The line about a backup that a follower has added changes to.
+fn coverage(one: &Listed) -> Option<String> {
+    let until_ms = one.followed_unix_ms?;
+    let age = unix_ms(SystemTime::now()).saturating_sub(until_ms) / 1000;
+    let (name, until) = (one.path.file_name()?.display(), raft_kv_text::rfc3339_millis(until_ms));
+    Some(format!("{name} has the changes up to {until}, {age} s ago\n"))
 }
 
 fn row(one: &Listed) -> [String; 7] {
@@ -140,6 +151,9 @@ pub fn object(one: &Listed) -> Value {
         "one_moment": one.is_one_moment,
         "bytes": one.bytes.to_string(),
     });
+    if let Some(until_ms) = one.followed_unix_ms {
+        object["followed_unix_ms"] = until_ms.into();
+    }
     if one.users > 0 {
         object["users"] = one.users.into();
     }

@@ -17,7 +17,9 @@ use prost::Message;
 use raft_kv_engine::{Machine, PluginLabel, ShardReader};
 use raft_kv_proto::{
     keyspace::RestoreMark,
-    v1::{CutOrder, CutReport, CutShard, HistoryMark, MarkedPlugin, cut_order::Purpose},
+    v1::{
+        CutOrder, CutReport, CutShard, HistoryMark, MarkedPlugin, ShardPosition, cut_order::Purpose,
+    },
 };
 use raft_kv_storage::{
     HistoryLack, JournalPlace, NewMark, PluginId, Slot, SlotRange, StorageError, flattened,
@@ -27,7 +29,7 @@ use raft_lite::{GroupId, Index};
 use tokio::{sync::Semaphore, task::spawn_blocking};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{Cuts, SHARD_WITHIN, by_group, position_of};
+use super::{Cuts, SHARD_WITHIN, by_group, position_of, shard_position, trails::TrailNote};
 use crate::{CallOptions, KeyspaceId, KeyspaceRoute, ShardRoute};
 
 /// Notes are dropped if their cut is neither confirmed nor released within this time.
@@ -57,6 +59,8 @@ struct Draft {
     mark: HistoryMark,
     plugins: BTreeSet<PluginId>,
     shards: Vec<CutShard>,
+    /// Those shards in full, if the mark is a follower's.
+    followed: Option<Vec<ShardPosition>>,
 }
 
 impl Notes {
@@ -102,10 +106,20 @@ impl Cuts {
     pub(super) async fn keep(&self, order: &CutOrder, report: &mut CutReport) {
         let noted = self.notes.waiting.lock().remove(&order.cut);
         self.note_marked(order, noted.as_ref().map(|noted| noted.place.point));
-        let Some(noted) = noted else { return };
+        self.note_copied(order);
+        let Some(mut noted) = noted else { return };
+        let followed = noted.drafts.first_mut().and_then(|draft| {
+            let shards = draft.followed.take()?;
+            Some(TrailNote { mark: draft.mark.clone(), place: noted.place.clone(), shards })
+        });
         let (machine, is_awaited) = (Arc::clone(&self.machine), order.purpose() == Purpose::Mark);
         match spawn_blocking(move || store(&machine, noted, is_awaited)).await {
-            Ok(Ok(shards)) => report.noted = shards,
+            Ok(Ok(shards)) => {
+                report.noted = shards;
+                if let Some(note) = followed {
+                    self.extend_trail(order, note);
+                }
+            }
             Ok(Err(error)) => report.mark_refusal = error.to_string(),
             Err(error) => report.mark_refusal = error.to_string(),
         }
@@ -231,7 +245,10 @@ fn draft_of(
         offset: place.offset,
     };
     let shards = readers.iter().copied().map(position_of).collect();
-    Draft { name: Arc::clone(&space.name), mark, plugins, shards }
+    let in_full =
+        |it: &&ShardReader| Some(shard_position(it.shard(), it.state(), it.plugin_label()?));
+    let followed = (order.follower != 0).then(|| readers.iter().filter_map(in_full).collect());
+    Draft { name: Arc::clone(&space.name), mark, plugins, shards, followed }
 }
 
 /// Stores notes with their modules, and returns their shards.

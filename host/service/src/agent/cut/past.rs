@@ -117,6 +117,8 @@ impl Cuts {
             }
             (Step::Object, Some(past)) => return self.object_in(&past, order),
             (Step::Look | Step::Module | Step::Object, None) => {}
+            (Step::Trail, _) => return self.report_trail(order),
+            (Step::Changes, _) => return self.report_changes(order),
             (Step::Purge, _) => (report.purged, report.hindrance) = history.purge_progress(),
         }
         Ok(report)

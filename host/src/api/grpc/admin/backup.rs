@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use futures::{FutureExt, StreamExt, future, stream::BoxStream};
+use futures::{
+    FutureExt, StreamExt, TryStreamExt, future,
+    stream::{self, BoxStream},
+};
 use raft_kv_proto::{keyspace::KEYSPACE_METADATA, v1};
 use raft_kv_service::{BackupStream, ServiceError, current_keyspace};
 use raft_kv_topology::KeyspaceId;
@@ -34,10 +37,19 @@ pub(super) fn in_named_keyspace<T>(request: Request<T>) -> Result<T, Status> {
     Err(status_of(ServiceError::Conflict { message }))
 }
 
-/// Reads the shard one block ahead of the client. Only a complete stream ends with OK.
 pub(in crate::api::grpc) fn responses(shard: BackupStream) -> Responses {
+    let blocks = stream::try_unfold(shard, |mut shard| async move {
+        shard.next().await.map(|block| block.map(|block| (block, shard)))
+    });
+    read_ahead(blocks.boxed())
+}
+
+/// Reads one message ahead of the client. Only a complete stream ends with OK.
+pub(super) fn read_ahead<T: Send + 'static>(
+    messages: BoxStream<'static, Result<T, ServiceError>>,
+) -> BoxStream<'static, Result<T, Status>> {
     let (sender, receiver) = mpsc::channel(1);
-    let sending = tokio::spawn(send_all(shard, sender));
+    let sending = tokio::spawn(send_all(messages, sender));
     let failure = sending.into_stream().filter_map(|ended| {
         let ended = ended.unwrap_or_else(|error| Err(Status::internal(error.to_string())));
         future::ready(ended.err().map(Err))
@@ -45,11 +57,11 @@ pub(in crate::api::grpc) fn responses(shard: BackupStream) -> Responses {
     ReceiverStream::new(receiver).map(Ok).chain(failure).boxed()
 }
 
-async fn send_all(
-    mut shard: BackupStream,
-    sender: mpsc::Sender<v1::ReadShardResponse>,
+async fn send_all<T>(
+    mut messages: BoxStream<'static, Result<T, ServiceError>>,
+    sender: mpsc::Sender<T>,
 ) -> Result<(), Status> {
-    while let Some(response) = shard.next().await.map_err(status_of)? {
+    while let Some(response) = messages.try_next().await.map_err(status_of)? {
         if sender.send_timeout(response, LONGEST_SILENCE).await.is_err() {
             return Err(node_unavailable("the shard was not read in time: begin again".to_owned()));
         }

@@ -2,15 +2,21 @@
 
 use std::sync::Arc;
 
+use futures::{
+    StreamExt,
+    stream::{self, BoxStream},
+};
 use raft_kv_proto::{
     message,
     v1::{self, history_server::History},
 };
 use raft_kv_service::HistoryFront;
 use raft_kv_text::rfc3339_millis;
-use tonic::{Request, Response};
+use tonic::{Request, Response, Status};
 
-use super::{Answer, audit, status_of};
+use super::{Answer, audit, backup::read_ahead, status_of};
+
+type Changes = BoxStream<'static, Result<v1::FollowResponse, Status>>;
 
 pub(super) struct HistoryApi(pub(super) Arc<HistoryFront>);
 
@@ -61,6 +67,17 @@ impl History for HistoryApi {
         audit::describe(&format!("plugin {:.64}", request.get_ref().sha256));
         let module = self.0.module(request.into_inner()).await.map_err(status_of)?;
         Ok(Response::new(message!(v1::MomentModuleResponse { module })))
+    }
+
+    type FollowStream = Changes;
+
+    async fn follow(&self, request: Request<v1::FollowRequest>) -> Answer<Changes> {
+        describe(&request.get_ref().keyspace);
+        let changes = Arc::clone(&self.0).follow(request.into_inner()).await.map_err(status_of)?;
+        let messages = stream::try_unfold(changes, |mut changes| async move {
+            changes.next().await.map(|next| next.map(|next| (next, changes)))
+        });
+        Ok(Response::new(read_ahead(messages.boxed())))
     }
 
     async fn reach(

@@ -106,13 +106,14 @@ pub(super) const MONITOR: [&str; 36] = [
     "GET /admin/auth",
     "/raftkv.v1.Users/Confirm",
 ];
-pub(super) const BACKUP: [&str; 12] = [
+pub(super) const BACKUP: [&str; 13] = [
     "GET /admin/auth/users",
     "/raftkv.v1.Users/Export",
     "/raftkv.v1.Cuts/TakeCut",
     "/raftkv.v1.Cuts/ReadShard",
     "/raftkv.v1.Cuts/Renew",
     "/raftkv.v1.Cuts/Release",
+    "/raftkv.v1.History/Follow",
     "/raftkv.v1.History/List",
     "/raftkv.v1.History/Mark",
     "/raftkv.v1.History/Open",

@@ -1,0 +1,237 @@
+//! `backup follow`: its copy has the moments that history has, whatever dies meanwhile.
+
+use std::{
+    cell::Cell,
+    fs,
+    path::{Path, PathBuf},
+    process::{Child, Command},
+};
+
+use raft_kv_backup::{Error, Followed, Listed, Manifest, Options, State};
+use raft_kv_client::{Before, Error as ClientError, NewKeyspace, RaftKVClient};
+use raft_kv_tests::{Metrics, NodeOptions, binary, eventually, generator};
+use rand::{SeedableRng, rngs::StdRng};
+
+use super::{
+    backup_before, mark,
+    oracle::{reshape, write},
+    run, word_after,
+};
+use crate::support::{OVER_WITHIN, four_nodes};
+
+/// The command, which is killed when this is dropped.
+struct Follower(Child);
+
+impl Follower {
+    fn start(endpoints: &str, folder: &Path, options: &str) -> Self {
+        let mut command = Command::new(binary("raft-kv-client"));
+        command.env("RAFT_KV_ENDPOINTS", endpoints).args(["backup", "follow"]).arg(folder);
+        Follower(command.args(options.split(' ')).spawn().unwrap())
+    }
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}
+
+/// The backups that have got changes, the oldest first.
+async fn chains(folder: &Path) -> Vec<Listed> {
+    let mut all = raft_kv_backup::list(folder, &Options::new()).await.unwrap_or_default();
+    all.retain(|one| one.state == State::Complete && one.followed_unix_ms.is_some());
+    all
+}
+
+/// Waits until a copy has every write so far, and returns a time with them.
+async fn copied(client: &RaftKVClient, folder: &Path) -> u64 {
+    let now = mark(client).await;
+    eventually("the copy to catch up", OVER_WITHIN, async || {
+        chains(folder).await.last()?.followed_unix_ms.filter(|until| *until > now)
+    })
+    .await
+}
+
+/// The files of a chain's changes, the oldest first.
+fn links(chain: &Listed) -> Vec<PathBuf> {
+    let files =
+        fs::read_dir(chain.path.join("changes")).unwrap().map(|entry| entry.unwrap().path());
+    let is_link = |path: &PathBuf| path.file_name().unwrap().len() > "manifest.draft".len();
+    let mut links = Vec::from_iter(files.filter(is_link));
+    links.sort();
+    links
+}
+
+/// A manifest without what differs between two backups of one moment: the outcomes, and so the id and the format.
+fn content(mut manifest: Manifest) -> Manifest {
+    (manifest.id, manifest.format) = Default::default();
+    manifest.plugins.sort_by(|one, other| one.sha256.cmp(&other.sha256));
+    for part in &mut manifest.parts {
+        // Blocks end elsewhere, and a node may send an empty one for messages.
+        (part.outcomes, part.has_messages) = (None, false);
+        (part.file.bytes, part.file.xxh3) = Default::default();
+    }
+    manifest
+}
+
+/// Compares each moment of a copy with history, and returns how many of those with changes history still had.
+async fn compare_with_history(client: &RaftKVClient, folder: &Path) -> usize {
+    let (options, mut matched) = (Options::new(), 0);
+    let backups = Vec::from_iter(chains(folder).await.iter().map(|one| one.created_unix_ms));
+    let copy = Followed::find(folder, &options).await.unwrap().unwrap();
+    for unix_ms in copy.moments() {
+        let work = tempfile::tempdir().unwrap();
+        let folded = copy.back_up(Before::UnixMs(unix_ms), work.path(), &options).await.unwrap();
+        assert_eq!(raft_kv_backup::verify(work.path(), &options).await.unwrap(), folded);
+        match backup_before(client, unix_ms).await {
+            Ok(wanted) if wanted.created_unix_ms == unix_ms => {
+                assert_eq!(content(folded), content(wanted));
+                matched += usize::from(!backups.contains(&unix_ms));
+            }
+            // The only note of a shard was on the node that is down.
+            Ok(_) | Err(Error::Cluster(ClientError::Conflict { .. })) => {}
+            Err(error) => panic!("at {unix_ms}: {error}"),
+        }
+    }
+    matched
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fold_equals_the_backup_of_its_moment_under_splits_merges_and_kills() {
+    let (mut cluster, mut rng) = (four_nodes(2), generator());
+    let (client, is_over) = (cluster.client().await, Cell::new(false));
+    let (admin, endpoints) = (client.admin(), cluster.endpoints().join(","));
+    let postman = wat::parse_str(include_str!("../../../fixtures/postman.wat")).unwrap();
+    admin.upload(postman).await.unwrap();
+    let with_messages = NewKeyspace::new("mail").plugin("postman").slots(8).shards(2);
+    admin.create_keyspace(with_messages).await.unwrap();
+    let (root, mail) = (tempfile::tempdir().unwrap(), client.keyspace("mail"));
+    let [of_kv, of_mail] = ["default", "mail"].map(|name| root.path().join(name));
+    let start = || {
+        [(&of_kv, "--keyspace default"), (&of_mail, "--keyspace mail")]
+            .map(|(folder, options)| Follower::start(&endpoints, folder, options))
+    };
+    let caught_up = async || tokio::join!(copied(&client, &of_kv), copied(&mail, &of_mail));
+    mark(&client).await;
+    mark(&mail).await;
+
+    let [one, two, three, four] = [(); 4].map(|()| StdRng::from_rng(&mut rng));
+    let story = async {
+        let mut followers = start();
+        caught_up().await;
+        tokio::join!(reshape(&admin, "default", one), reshape(&admin, "mail", two));
+        drop(followers);
+        followers = start();
+        caught_up().await;
+        cluster.kill(0);
+        // The first may be a new backup, so the second has changes.
+        caught_up().await;
+        caught_up().await;
+        drop(followers);
+        is_over.set(true);
+    };
+    tokio::join!(
+        story,
+        write(&client, "default", three, &is_over),
+        write(&client, "mail", four, &is_over),
+    );
+    cluster.restart(0);
+    cluster.wait_for_connections();
+    for (client, folder) in [(&client, &of_kv), (&mail, &of_mail)] {
+        assert!(compare_with_history(client, folder).await > 0, "{}", folder.display());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_killed_follower_goes_on_and_its_encrypted_copy_restores_each_time() {
+    let node = NodeOptions::new().shards(1).start();
+    let (client, folder) = (node.client().await, node.folder().join("copy"));
+    #[allow(deprecated, reason = "`age-keygen` makes X25519 keys by default")]
+    let key = age::x25519::Identity::generate();
+    #[allow(deprecated, reason = "as above")]
+    let (public, secret) = (key.to_public().to_string(), key.to_string());
+    fs::write(node.folder().join("public"), public).unwrap();
+    fs::write(node.folder().join("secret"), age::secrecy::ExposeSecret::expose_secret(&secret))
+        .unwrap();
+    let options = format!("--recipients {}/public", node.folder().display());
+    client.put("gone", "soon").await.unwrap();
+    let follower = Follower::start(&node.endpoint(), &folder, &options);
+    copied(&client, &folder).await;
+    assert!(run(&node, "backup follow ~/copy", 2).contains("another command is writing"));
+    client.put("price", "twenty-five").await.unwrap();
+    client.delete("gone").await.unwrap();
+    let good = copied(&client, &folder).await;
+    drop(follower);
+
+    let listed = run(&node, "backup list ~/copy --max-age 1h", 0);
+    let time = word_after(&listed, "has the changes up to ").trim_end_matches(',');
+
+    // As if it had been killed in the middle of a file, and of its head.
+    let chain = chains(&folder).await.remove(0);
+    let torn = format!("{good}-{good}-{0:016x}-{0:016x}.age", 7);
+    for name in [torn.as_str(), "manifest.draft"] {
+        fs::write(chain.path.join("changes").join(name), "torn").unwrap();
+    }
+    run(&node, "keyspace create other", 0);
+    client.put("price", "wrong").await.unwrap();
+    for (line, words) in [
+        ("backup follow ~/copy", "add --recipients"),
+        ("--keyspace other backup follow ~/copy", "another keyspace, default"),
+        ("--keyspace other backup follow ~", "it has other files"),
+    ] {
+        assert!(run(&node, line, 2).contains(words), "{line}");
+    }
+    let follower = Follower::start(&node.endpoint(), &folder, &options);
+    let bad = copied(&client, &folder).await;
+    let files = links(&chain);
+    copied(&client, &folder).await;
+    drop(follower);
+    assert_eq!((chains(&folder).await.len(), links(&chain)), (1, files.clone()), "it is idle");
+    let metric = "raftkv_keyspace_followed_timestamp_seconds";
+    assert!(Metrics::of(&node).sum(metric, &["keyspace=\"default\""]) >= (bad / 1000) as f64);
+    run(&node, "backup list ~/copy --max-age 1ms", 4);
+
+    let restore = |words: &str, code| {
+        run(&node, &format!("restore ~/copy --identity ~/secret --work-dir ~/work {words}"), code)
+    };
+    assert!(restore("--before 1h --keyspace early", 3).contains("the oldest moment is"));
+    restore("--before now --keyspace latest", 0);
+    assert_eq!(client.keyspace("latest").get("price").await.unwrap().unwrap(), "wrong");
+    assert!(restore(&format!("--before {time} --replace --save-to ~/saved"), 0).contains("paused"));
+    assert_eq!(client.get("price").await.unwrap().unwrap(), "twenty-five");
+    assert_eq!(client.get("gone").await.unwrap(), None);
+    assert!(node.folder().join("saved/manifest.json.age").exists());
+
+    run(&node, "backup verify ~/copy --identity ~/secret", 0);
+    let last = files.last().unwrap();
+    let mut stored = fs::read(last).unwrap();
+    assert!(!stored.windows(5).any(|bytes| bytes == b"wrong"));
+    *stored.last_mut().unwrap() ^= 1;
+    fs::write(last, stored).unwrap();
+    run(&node, "backup verify ~/copy --identity ~/secret", 4);
+    restore("--before now --keyspace damaged", 4);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_gap_begins_a_new_backup_and_the_old_one_is_deleted_in_time() {
+    let (node, other) =
+        (NodeOptions::new().shards(1).start(), NodeOptions::new().shards(1).start());
+    let (client, folder) = (node.client().await, node.folder().join("copy"));
+    let follower = Follower::start(&node.endpoint(), &folder, "--keep-for 1ms");
+    copied(&client, &folder).await;
+    drop(follower);
+    let first = chains(&folder).await.remove(0).path;
+    let foreign = run(&other, &format!("backup follow {}", folder.display()), 2);
+    assert!(foreign.contains("another cluster"), "{foreign}");
+
+    client.put("key", "purged").await.unwrap();
+    run(&node, "history purge --force", 0);
+    mark(&client).await;
+    let follower = Follower::start(&node.endpoint(), &folder, "--keep-for 1ms");
+    copied(&client, &folder).await;
+    eventually("the deletion", OVER_WITHIN, async || (!first.exists()).then_some(())).await;
+    drop(follower);
+    run(&node, "restore ~/copy --before now --keyspace copy --work-dir ~/work", 0);
+    assert_eq!(client.keyspace("copy").get("key").await.unwrap().unwrap(), "purged");
+}
