@@ -329,6 +329,7 @@ fn order_response() -> peer::OrderResponse {
         zones: None,
         meta_version: None,
         cut: Default::default(),
+        past: Default::default(),
         view: Default::default(),
     }
 }

@@ -92,8 +92,8 @@ fn replayed_stretches_are_read_once_and_a_lost_one_is_a_gap() {
     }
     for first in 0..15 {
         let end = match first {
-            1..11 => 11,
-            12..14 => 14,
+            1..=10 => 11,
+            12..=13 => 14,
             _ => first,
         };
         assert_eq!(indexes(&stored, &storage, from(1, first)), Vec::from_iter(first..end));
