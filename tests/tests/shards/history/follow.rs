@@ -138,7 +138,7 @@ async fn a_fold_equals_the_backup_of_its_moment_under_splits_merges_and_kills() 
     );
     cluster.restart(0);
     cluster.wait_for_connections();
-    for (client, folder) in [(&client, &of_kv), (&mail, &of_mail)] {
+    for (client, folder) in [(&client.keyspace("default"), &of_kv), (&mail, &of_mail)] {
         assert!(compare_with_history(client, folder).await > 0, "{}", folder.display());
     }
 }
