@@ -80,11 +80,11 @@ impl FromHistory {
         self
     }
 
-    /// Restores it into a new or empty keyspace, as [`restore`](crate::restore()) does. A deleted keyspace can come
+    /// Restores it into a new or empty keyspace, as [`restore`] does. A deleted keyspace can come
     /// back under its name.
     ///
     /// # Errors
-    /// Those of [`Moment::open`] and [`restore`](crate::restore()). [`Error::Refused`] if the moment is of an
+    /// Those of [`Moment::open`] and [`restore`]. [`Error::Refused`] if the moment is of an
     /// earlier keyspace with the destination's name, or if an age would begin a second restore beside an unfinished
     /// one.
     pub async fn restore(&self, client: &RaftKVClient, options: &Options) -> Result<Manifest> {
@@ -103,11 +103,11 @@ impl FromHistory {
         outcome
     }
 
-    /// Restores it over the keyspace's data, as [`replace`](crate::replace) does. The present state is saved in
+    /// Restores it over the keyspace's data, as [`replace`] does. The present state is saved in
     /// `save_to` first.
     ///
     /// # Errors
-    /// Those of [`FromHistory::restore`] and [`replace`](crate::replace), but the keyspace may have data.
+    /// Those of [`FromHistory::restore`] and [`replace`], but the keyspace may have data.
     pub async fn replace(
         &self,
         client: &RaftKVClient,
