@@ -24,7 +24,7 @@ use crate::{
 
 const PREFIX: &str = "follow-";
 const CHANGES: &str = "changes";
-const HEAD: &str = "head.json";
+pub(super) const HEAD: &str = "head.json";
 const FORMAT: u32 = 1;
 
 /// The keyspace that a chain is a copy of.
@@ -205,6 +205,12 @@ pub(crate) fn is_chain(name: &str) -> bool {
 
 pub(super) fn changes_in(chain: &Folder) -> Folder {
     chain.child(CHANGES)
+}
+
+/// Whether a chain has a link, and so has had a head.
+pub(super) fn has_links(chain: &Folder) -> Result<bool> {
+    let files = changes_in(chain).entries_if_any()?.files;
+    Ok(files.keys().any(|name| Link::parse(name, 0).is_some()))
 }
 
 /// Deletes a chain, its head first. Files with other names stay.

@@ -9,7 +9,7 @@ use raft_kv_client::Before;
 use raft_kv_text::rfc3339_millis;
 
 use super::{
-    chain::{Chain, is_chain},
+    chain::{Chain, HEAD, changes_in, has_links, is_chain},
     fold::fold,
     records::RecordReader,
 };
@@ -67,11 +67,14 @@ impl Followed {
             found.push(folder.clone());
         }
         let (mut chains, mut damage) = (Vec::<Chain>::new(), None::<(PathBuf, String, bool)>);
+        let mut headless = None::<&Folder>;
         for chain in &found {
             match Chain::read(chain) {
+                Ok(None) if has_links(chain)? => headless = Some(chain),
                 Ok(None) => {}
                 Ok(Some(chain)) => {
                     chains.push(chain);
+                    headless = None;
                     damage = damage.map(|(path, problem, _)| (path, problem, false));
                 }
                 Err(Error::Damaged { path, problem }) => {
@@ -80,6 +83,12 @@ impl Followed {
                 }
                 Err(error) => return Err(error),
             }
+        }
+        // A deletion begins with the head too, but only of a chain that has a successor.
+        if let Some(chain) = headless {
+            let path = changes_in(chain).path_of(HEAD);
+            options.warn(&format!("{} is missing", path.display()));
+            damage = Some((path, "is missing".to_owned(), true));
         }
         let path = folder.path().to_owned();
         match chains.first() {

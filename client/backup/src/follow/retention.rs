@@ -149,19 +149,27 @@ impl Retention {
             Some((_, since_ms)) => *since_ms,
             None => now_unix_ms().saturating_sub(ABANDONED_MS),
         };
+        // One that has lost its head may still have the newest backup.
+        let mut headless = Vec::<(&Folder, u64)>::new();
         for (folder, time, head) in &all {
             if head.is_none() && *time < abandoned_ms {
-                chain::delete(folder)?;
+                match chain::has_links(folder)? {
+                    true => headless.push((folder, *time)),
+                    false => chain::delete(folder)?,
+                }
             }
         }
         let Some(own) = own else { return Ok(true) };
-        let Some((folder, _, Some(newest))) = all.iter().find(|(folder, ..)| folder.path() == own)
+        let Some((folder, own_time, Some(newest))) =
+            all.iter().find(|(folder, ..)| folder.path() == own)
         else {
             return Ok(false);
         };
         if !self.is_intact(folder)? {
             return Ok(false);
         }
+        headless.retain(|(_, time)| time < own_time);
+        headless.into_iter().try_for_each(|(folder, _)| chain::delete(folder))?;
         // By the cluster's clock, so that a follower that is cut off deletes nothing.
         let is_old = |head: &Head| {
             let age_ms = newest.until_unix_ms.saturating_sub(head.until_unix_ms);

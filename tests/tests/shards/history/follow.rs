@@ -203,6 +203,14 @@ async fn a_killed_follower_goes_on_and_its_encrypted_copy_restores_each_time() {
     assert_eq!(client.get("gone").await.unwrap(), None);
     assert!(node.folder().join("saved/manifest.json.age").exists());
 
+    // The older chain does not pass for a newer one that has lost its head.
+    let headless = folder.join("follow-20990101T000000Z-00000000");
+    fs::create_dir_all(headless.join("changes")).unwrap();
+    fs::write(headless.join("changes").join(&torn), "torn").unwrap();
+    assert!(restore("--before now --keyspace stale", 4).contains("head.json is missing"));
+    run(&node, "backup verify ~/copy --identity ~/secret", 4);
+    fs::remove_dir_all(headless).unwrap();
+
     run(&node, "backup verify ~/copy --identity ~/secret", 0);
     let last = files.last().unwrap();
     let mut stored = fs::read(last).unwrap();
