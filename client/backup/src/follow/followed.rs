@@ -125,7 +125,8 @@ impl Followed {
     /// The backup of an encrypted copy is encrypted to [`Options::recipients`], or else to the caller's own keys.
     ///
     /// # Errors
-    /// [`Error::Refused`] names the nearest moments if the time is in a gap, or outside the copy.
+    /// [`Error::Refused`] names the nearest moments if the time is before the copy, or over 10 s into a gap or
+    /// after its end.
     pub async fn back_up(
         &self,
         before: Before,
@@ -266,6 +267,12 @@ mod tests {
             assert_eq!(chosen(time).unwrap().unix_ms, moment * 1000, "at {time}");
         }
         assert_eq!(copy.choose(Before::Now).unwrap().unix_ms, 420_000);
+        // A write that the copy lacks may have come just after the last mark.
+        for last_mark_ms in [300_000, 500_000] {
+            let is_accepted =
+                |later: u64| copy.choose(Before::UnixMs(last_mark_ms + later)).is_ok();
+            assert_eq!([2400, 10_000, 10_001].map(is_accepted), [true, true, false]);
+        }
         for (time, words) in [
             (99, "the oldest moment is 1970-01-01T00:01:40.000Z"),
             (311, "are 1970-01-01T00:05:00.000Z and 1970-01-01T00:06:40.000Z"),
