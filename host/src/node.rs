@@ -294,7 +294,7 @@ impl Node {
         let meta = Arc::clone(&parts.meta);
         let keep = move || disk::history::run(watched.clone(), Arc::clone(&meta), history_time);
         disk_watch.spawn(supervise("points", keep));
-        let mut following = assembly::start_following(&local, &parts);
+        let mut following = assembly::start_following(&local, &parts, config.limits.event_bytes);
         let LocalNode { raft, network, .. } = local;
         let introduction = founding::introduction(&folder, &identity);
         following.spawn(origin::keep_renewing(config.data_dir.clone()));

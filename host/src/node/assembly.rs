@@ -87,7 +87,7 @@ pub(super) fn construct(
 }
 
 /// Starts the node's background tasks. Dropping the set stops them.
-pub(super) fn start_following(node: &LocalNode, parts: &Parts) -> JoinSet<()> {
+pub(super) fn start_following(node: &LocalNode, parts: &Parts, event_bytes: usize) -> JoinSet<()> {
     let agent = &parts.agent;
     let mut tasks = Tasks { set: JoinSet::new(), meta: Arc::clone(&parts.meta) };
     tasks.keep_at_any_level("meta", &parts.meta, MetaWatch::follow_meta);
@@ -109,7 +109,7 @@ pub(super) fn start_following(node: &LocalNode, parts: &Parts) -> JoinSet<()> {
     tasks.keep("runs", &agent.held_runs, HeldRuns::keep_held_runs);
     tasks.keep("transactions", &parts.router.transactions, Transactions::keep_recovering);
     tasks.keep("marks", &parts.admin.history, HistoryFront::keep_marking);
-    tasks.keep("purges", &parts.admin.history, HistoryFront::follow_purges);
+    tasks.keep("purges", &parts.admin.history, move |it| it.follow_purges(event_bytes));
     let Resources { cores, memory_bytes } = Resources::detect();
     tasks.keep("history", &agent.history, move |it| it.keep_history(cores, memory_bytes));
     tasks.set

@@ -126,6 +126,21 @@ async fn events_that_left_the_memory_come_from_history_until_it_is_purged() {
     assert_eq!(late.unwrap_err().code(), Code::OutOfRange);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_finished_purge_leaves_no_event_in_memory_and_spares_a_watcher_that_has_read_all() {
+    let node = options().start();
+    let mut live = Watch::open(&node, "", "").await;
+    let first = live.token.clone();
+    let written = put_keys(&node, "old", 1).await;
+    assert_eq!(live.take(20).await.unwrap(), written);
+    let purged = cli::run(&node.endpoint(), ["history", "purge", "--force"]);
+    assert!(purged.code == 0 && purged.stderr.contains("Raft logs"), "{purged:?}");
+    let late = Watch::open(&node, "", &first).await.take(1).await;
+    assert_eq!(late.unwrap_err().code(), Code::OutOfRange);
+    let written = put_keys(&node, "new", 1).await;
+    assert_eq!(live.take(20).await.unwrap(), written);
+}
+
 #[test]
 fn a_backups_token_gives_the_events_after_it_also_across_a_restart() {
     let mut node = options().start();

@@ -21,7 +21,8 @@ pub enum HistoryCommand {
     /// Erase the history of all keyspaces, and the deleted data in the nodes' databases.
     ///
     /// A node that is down erases its history when it returns. The exit code is 3 until every node
-    /// has finished.
+    /// has finished. Deleted data can remain in the Raft logs, in responses that are kept for
+    /// retries, and in backups.
     Purge {
         /// Confirm that no keyspace can go back to an earlier time afterwards.
         #[arg(long)]

@@ -78,6 +78,10 @@ async fn purge(remote: &Remote, printer: &mut Printer, force: bool) -> Result {
         purge = admin.purge_history(Some(purge.purge)).await?;
     }
     printer.print(&text::history::purge(&purge.nodes), purge.nodes.iter().map(node_object))?;
+    printer.note(
+        "deleted data can remain in the nodes' Raft logs (raft/), in responses that are kept for \
+         retries, and in backups: see \"Erase deleted data\" in the manual",
+    );
     let unfinished = purge.nodes.iter().filter(|node| !node.is_finished);
     match Vec::from_iter(unfinished.map(|node| node.node_id.as_str())).join(", ") {
         nodes if nodes.is_empty() => Ok(()),

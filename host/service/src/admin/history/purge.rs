@@ -57,8 +57,9 @@ impl HistoryFront {
         }
     }
 
-    /// After each purge, has this node's replicas apply the deletes that preceded it. Its scrub waits for that.
-    pub async fn follow_purges(self: Arc<Self>) {
+    /// After each purge, has this node's replicas apply the deletes that preceded it, and drops the events in its
+    /// memory, whose budget is `event_bytes`. Its scrub waits for that.
+    pub async fn follow_purges(self: Arc<Self>, event_bytes: usize) {
         let history = self.machine.storage().history();
         let (mut copies, mut known) = (self.meta.subscribe(), history.purge_progress().0);
         loop {
@@ -72,10 +73,23 @@ impl HistoryFront {
                     .note_purge_step(format!("its replica of shard {shard} has yet to catch up"));
                 sleep(RETRY_AFTER).await;
             } else {
+                self.drop_events(event_bytes);
                 history.note_caught_up(asked);
                 known = asked;
             }
         }
+    }
+
+    /// A watcher that has read all events goes on. The budget falls by halves, since the store evicts in steps that
+    /// are a part of it, and searches all keyspaces for each.
+    fn drop_events(&self, event_bytes: usize) {
+        let events = self.machine.events();
+        let mut left = events.bytes();
+        while left > 0 {
+            left /= 2;
+            events.set_budget(left);
+        }
+        events.set_budget(event_bytes);
     }
 
     /// Has all replicas catch up, and names one that cannot. That of a deleted shard has to be removed.
