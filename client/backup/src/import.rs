@@ -119,7 +119,7 @@ impl Import {
     }
 }
 
-/// [`Import::run`] with the defaults, which gives only the number of keys.
+/// [`Import::run`] with the defaults, which gives only the number of stored keys.
 ///
 /// # Errors
 /// [`Error::Line`] for a record that cannot be read, or whose key or value the cluster refuses.
@@ -129,7 +129,7 @@ pub async fn import(
     options: &Options,
 ) -> Result<u64> {
     let stopped = match Import::new().run(client, input, options).await {
-        Ok(imported) => return Ok(imported.keys),
+        Ok(imported) => return Ok(imported.stored_keys()),
         Err(stopped) => *stopped,
     };
     let problem = format!("{}; {}", stopped.cause, stopped.outcome());

@@ -35,7 +35,7 @@ pub struct Imported {
     pub flagged_keys: u64,
     /// Those of `keys` whose deadline had passed. They are removed instead of stored.
     pub expired_keys: u64,
-    /// Those of `keys` that existed and were left alone, with [`Import::if_absent`](crate::Import::if_absent).
+    /// Those of `keys` that had not expired, existed and were left alone, with [`Import::if_absent`](crate::Import::if_absent).
     pub kept_keys: u64,
     /// The lines of a CSV file that are a title, or a rule under the header.
     pub skipped_lines: u64,
@@ -43,6 +43,13 @@ pub struct Imported {
     pub ignored_columns: Vec<String>,
     /// The input that may have been meant otherwise than it was read, in the order of its lines.
     pub ambiguities: Vec<Ambiguity>,
+}
+
+impl Imported {
+    /// Those of `keys` that were put: neither expired nor kept.
+    pub fn stored_keys(&self) -> u64 {
+        self.keys.saturating_sub(self.expired_keys + self.kept_keys)
+    }
 }
 
 /// Where a record begins.

@@ -97,7 +97,8 @@ impl<'a> Sender<'a> {
         let mut failure: Option<Failure> = None;
         for (at, outcome) in open.into_iter().zip(outcomes) {
             let is_kept = matches!(outcome, Err(ClientError::VersionMismatch { .. }));
-            self.kept_keys += u64::from(is_kept);
+            let has_expired = batch[at].expires_at_ms.is_some_and(|deadline| deadline <= now_ms);
+            self.kept_keys += u64::from(is_kept && !has_expired);
             let Some(error) = outcome.err().filter(|_| !is_kept) else {
                 states[at] = State::Written;
                 continue;

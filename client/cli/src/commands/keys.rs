@@ -125,7 +125,7 @@ async fn import_keys(
         }));
     }
     let object = json!({
-        "keys": (imported.keys - imported.kept_keys).to_string(),
+        "keys": imported.stored_keys().to_string(),
         "kept_keys": imported.kept_keys.to_string(),
         "dry_run": asked.dry_run,
         "format": imported.format.to_string(),
@@ -141,9 +141,8 @@ async fn import_keys(
 
 /// The number of keys, and a line for each kind of content that is not stored.
 fn summary(imported: &Imported, asked: &Import) -> String {
-    let Imported { format, keys, leased_keys, flagged_keys, expired_keys, skipped_lines, .. } =
-        *imported;
-    let (kept_keys, keys) = (imported.kept_keys, keys - imported.kept_keys);
+    let Imported { format, leased_keys, flagged_keys, expired_keys, skipped_lines, .. } = *imported;
+    let (kept_keys, keys) = (imported.kept_keys, imported.stored_keys());
     let expiry = if asked.if_absent { "skipped" } else { "removed" };
     let count = if asked.dry_run { "keys to import" } else { "keys imported" };
     let ttl = raft_kv_client::duration::format(asked.lease_ttl.unwrap_or_default());

@@ -203,7 +203,12 @@ fn a_prefix_is_deleted_and_the_printed_command_brings_back_what_is_absent() {
     assert!(output(&node, "--output json get it's/timed").json()[0]["ttl_ms"].is_u64());
 
     let expired = br#"{"key":"it's/7","value":"old","expires_at_ms":1000000000000}"#;
-    assert_eq!(cli::run_with_stdin(&node.endpoint(), ["import", "--if-absent"], expired).code, 0);
+    let absent = br#"{"key":"absent","value":"old","expires_at_ms":1000000000000}"#;
+    for input in [&expired[..], &absent[..]] {
+        let ran = cli::run_with_stdin(&node.endpoint(), ["import", "--if-absent"], input);
+        let said = "keys imported: 0\nkeys past their deadline: 1 (they are skipped)\n";
+        assert_eq!((ran.code, ran.text().as_str()), (0, said), "{ran:?}");
+    }
     let all = output(&node, "--output json delete --force --prefix ").json().remove(0);
     assert_eq!(all["deleted_keys"], "1102");
     assert!(all["undo_command"].is_string());
