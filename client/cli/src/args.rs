@@ -174,7 +174,8 @@ impl Args {
             command.clone().try_get_matches_from(arguments)
         })?;
         let mut args = Self::from_arg_matches(&matches)?;
-        if args.keyspace.is_some() && args.command.ignores_keyspace_variable() {
+        if args.keyspace.as_deref().is_some_and(|name| args.command.ignores_keyspace_variable(name))
+        {
             let command = command.mut_arg("keyspace", |option| option.env(None));
             args = Self::from_arg_matches(&command.try_get_matches_from(arguments)?)?;
         }
@@ -198,7 +199,10 @@ impl Args {
 
 impl Command {
     /// The variable must not change which roles are granted or where a backup goes, nor conflict with a flag.
-    fn ignores_keyspace_variable(&self) -> bool {
+    fn ignores_keyspace_variable(&self, name: &str) -> bool {
+        let is_of_another = |restore: &Restore| {
+            restore.from_keyspace.as_deref().is_some_and(|source| source != name)
+        };
         self.is_offline()
             || matches!(self, Self::User(_) | Self::History(HistoryCommand::Purge { .. }))
             || matches!(
@@ -208,7 +212,7 @@ impl Command {
                         | BackupCommand::Compare { .. }
                 )
             )
-            || matches!(self, Self::Restore(restore) if restore.dir.is_some() || restore.from_keyspace.is_some())
+            || matches!(self, Self::Restore(restore) if restore.dir.is_some() || is_of_another(restore))
     }
 
     /// Whether it is about the objects of a whole keyspace. This overrides [`Self::is_on_keys`].

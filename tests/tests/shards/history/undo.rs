@@ -88,14 +88,25 @@ fn a_restore_in_place_takes_its_keyspace_from_the_variable_and_saves_in_the_work
     for name in ["default", "shop"] {
         run(&node, &format!("--keyspace {name} put price 25"), 0);
     }
-    let mut command = Command::new(binary("raft-kv-client").canonicalize().unwrap());
-    command.env("RAFT_KV_ENDPOINTS", node.endpoint()).env("RAFT_KV_KEYSPACE", "shop");
-    command.args(["restore", "--replace", "--before"]).arg(empty).current_dir(folder.path());
-    let ran = command.output().unwrap();
+    let in_shop = |more: &[&str]| {
+        let mut command = Command::new(binary("raft-kv-client").canonicalize().unwrap());
+        command.env("RAFT_KV_ENDPOINTS", node.endpoint()).env("RAFT_KV_KEYSPACE", "shop");
+        command.args(["restore", "--replace", "--before"]).arg(&empty).args(more);
+        command.current_dir(folder.path()).output().unwrap()
+    };
+    let ran = in_shop(&[]);
     assert!(ran.status.success(), "{ran:?}");
     run(&node, "--keyspace shop get price", 1);
     assert_eq!(answer(&node, "get price"), "25");
     let names = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name());
     let names = Vec::from_iter(names.map(|name| name.into_string().unwrap()));
     assert!(names.len() == 1 && names[0].starts_with("shop.replaced-"), "{names:?}");
+
+    run(&node, "--keyspace shop put price 25", 0);
+    let ran = in_shop(&["--from-keyspace", "default"]);
+    assert_eq!(ran.status.code(), Some(2), "{ran:?}");
+    assert!(String::from_utf8_lossy(&ran.stderr).contains("RAFT_KV_KEYSPACE counts"), "{ran:?}");
+    let ran = in_shop(&["--from-keyspace", "shop", "--save-to", "again"]);
+    assert!(ran.status.success(), "{ran:?}");
+    run(&node, "--keyspace shop get price", 1);
 }

@@ -22,7 +22,13 @@ pub(super) async fn restore(
     let past = match &restore.from_keyspace {
         Some(name) if remote.keyspace.is_some() => past.keyspace(name),
         None if restore.replace => past,
-        _ => {
+        Some(name) => {
+            return Err(Failure::BadUsage(format!(
+                "name the keyspace that gets the state of {name} with --keyspace COPY: \
+                 RAFT_KV_KEYSPACE counts here only if it is {name} too"
+            )));
+        }
+        None => {
             let message = "a restore from history needs --replace to put this keyspace back, or \
                            --keyspace COPY with --from-keyspace NAME for a copy; for a series of \
                            backups, name its folder";
