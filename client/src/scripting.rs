@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use clap::{Arg, ArgAction, Command};
+use clap::{Arg, ArgAction, ArgMatches, Command, parser::ValueSource};
 
 use crate::{ClusterOperation, Error};
 
@@ -33,6 +33,25 @@ pub fn asks_for_json(arguments: &[OsString]) -> bool {
     let is_pair =
         |pair: &[OsString]| (pair[0] == "--output" || pair[0] == "-o") && pair[1] == "json";
     options.iter().any(is_whole) || options.windows(2).any(is_pair)
+}
+
+/// The beginning of a printed command that reaches the same cluster as the program with these `--endpoints`. A
+/// variable is still set when the command is pasted, and credentials are never printed.
+pub fn client_program(matches: &ArgMatches) -> String {
+    let is_flag = matches.value_source("endpoints") == Some(ValueSource::CommandLine);
+    match matches.get_one::<String>("endpoints").filter(|_| is_flag) {
+        Some(endpoints) => format!("raft-kv-client --endpoints {}", quoted(endpoints)),
+        None => "raft-kv-client".to_owned(),
+    }
+}
+
+/// A word as a shell takes it.
+pub fn quoted(word: &str) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "_-./:@,".contains(letter);
+    match word.chars().all(is_plain) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
 }
 
 /// The message of a usage error, for JSON.

@@ -27,7 +27,11 @@ use clap::{
     CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum, error::ErrorKind,
     parser::ValueSource,
 };
-use raft_kv_client::{CredentialFlags, duration, scripting::with_json_flags, variables};
+use raft_kv_client::{
+    CredentialFlags, duration,
+    scripting::{client_program, with_json_flags},
+    variables,
+};
 use raft_kv_proto::keyspace::check_keyspace_name;
 
 use crate::Failure;
@@ -160,6 +164,10 @@ pub struct Args {
     #[command(flatten, next_help_heading = "Global options")]
     pub credentials: CredentialFlags,
 
+    /// The beginning of the commands that are printed for pasting.
+    #[arg(skip)]
+    pub program: String,
+
     #[command(subcommand)]
     pub command: Command,
 }
@@ -190,6 +198,7 @@ impl Args {
             return Err(invalid(format!("{source} {error}")));
         }
         args.credentials.prefer_flags(&matches);
+        args.program = client_program(&matches);
         if !args.command.is_offline() {
             variables::check_client(&matches).map_err(invalid)?;
         }

@@ -95,8 +95,8 @@ async fn dispatch(
     if args.output == Output::Text {
         options = options.on_retry(progress.retry_warner());
     }
-    let Args { endpoints, keyspace, timeout, no_direct, .. } = args;
-    let remote = &Remote { options, endpoints, no_direct, keyspace, timeout, progress };
+    let Args { endpoints, program, keyspace, timeout, no_direct, .. } = args;
+    let remote = &Remote { options, endpoints, program, no_direct, keyspace, timeout, progress };
     match args.command {
         Command::Put { key, value, literal, ttl, keep_ttl, if_version, if_absent } => {
             let options = ttl.into_iter().fold(PutOptions::new(), PutOptions::ttl);

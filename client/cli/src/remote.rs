@@ -13,6 +13,8 @@ pub struct Remote {
     /// A client's options without the endpoints, for commands that ask each node by itself.
     pub options: ClientBuilder,
     pub endpoints: String,
+    /// The beginning of a printed command that reaches this cluster.
+    pub program: String,
     /// Only the endpoints are contacted, and no address that the cluster gives.
     pub no_direct: bool,
     /// The value of `--keyspace`, which `options` has too.

@@ -37,14 +37,27 @@ fn millis(time: Duration) -> u64 {
 }
 
 impl ClusterOperation {
-    /// The command that returns a keyspace to the moment before this operation, if history has kept that.
-    pub fn undo_command(&self, keyspace: &str) -> Option<String> {
+    /// A line with the command that returns a keyspace to the moment before this operation, if history has kept that.
+    /// `program` is `raft-kv-client`, with any options that reach the cluster.
+    pub fn undo_advice(&self, program: &str, keyspace: &str) -> Option<String> {
         let time = rfc3339_millis(self.marked_unix_ms?);
-        let arguments = match self.kind.as_str() {
-            "delete_keyspace" => format!("--from-keyspace {keyspace} --before {time}"),
-            _ => format!("--before {time} --replace"),
+        let restore = format!("{program} --keyspace {keyspace} restore");
+        let purpose = match self.kind.as_str() {
+            "delete_keyspace" => {
+                return Some(format!(
+                    "to bring the keyspace back: {restore} --from-keyspace {keyspace} --before {time}"
+                ));
+            }
+            "roll_back_plugin" => {
+                "a rollback repairs no data (see \"Repair single objects\" in the manual); only if \
+                 the rollback itself was a mistake, this undoes it and all later writes"
+            }
+            _ => {
+                "to undo this and all later writes (for fewer, see \"Repair single objects\" in the \
+                 manual)"
+            }
         };
-        Some(format!("raft-kv-client --keyspace {keyspace} restore {arguments}"))
+        Some(format!("{purpose}: {restore} --before {time} --replace"))
     }
 }
 

@@ -107,6 +107,9 @@ fn deploy_stops_at_a_break() {
         let output = tool.arg(&file).args(flag).output().unwrap();
         let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert_eq!(said.matches(" m1").count(), 1, "{said}");
+        // The line is missing if the mark took too long.
+        let undo = format!("raft-kv-client --endpoints {} --keyspace a restore", node.endpoint());
+        assert_eq!(said.contains(&undo), said.contains(" --replace"), "{said}");
         assert_eq!(get(&node, "keyspace/a")["plugin"]["version"], runs, "{said}");
     }
 }

@@ -202,18 +202,19 @@ pub fn print_end(printer: &mut Printer, ended: Result<ClusterOperation, Error>) 
 
 /// [`print_end`], and then the command that returns a keyspace to the moment before the operation.
 pub fn print_end_with_undo(
+    remote: &Remote,
     printer: &mut Printer,
     ended: Result<ClusterOperation, Error>,
     keyspace: &str,
 ) -> Result {
     let undo = match &ended {
-        Ok(operation) => operation.undo_command(keyspace),
-        Err(Error::StillRunning { operation }) => operation.undo_command(keyspace),
+        Ok(operation) => operation.undo_advice(&remote.program, keyspace),
+        Err(Error::StillRunning { operation }) => operation.undo_advice(&remote.program, keyspace),
         Err(_) => None,
     };
     let outcome = print_end(printer, ended);
     if let Some(undo) = undo {
-        printer.print(&format!("to return to the data as it was before: {undo}\n"), [])?;
+        printer.print(&format!("{undo}\n"), [])?;
     }
     outcome
 }

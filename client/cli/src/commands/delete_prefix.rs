@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::{
     Failure, Printer, Remote, Result,
-    args::{ByPrefix, PROGRAM},
+    args::ByPrefix,
     json::with_bytes,
     sorter::{Sorted, Sorter},
 };
@@ -46,7 +46,7 @@ pub async fn delete_prefix(
     check_role(&client, prefix).await?;
     let keys = list(&client, printer, prefix).await?;
     let undo_command = match keys.next_key() {
-        Some(_) => mark(&client, printer, prefix).await?,
+        Some(_) => mark(remote, &client, printer, prefix).await?,
         None => None,
     };
     let mut counts = Counts::default();
@@ -103,11 +103,17 @@ fn print_keys(printer: &mut Printer, mut keys: Sorted) -> Result {
 }
 
 /// Keeps a moment if it can, and names the way back at once, since the deletion may be interrupted.
-async fn mark(client: &RaftKVClient, printer: &Printer, prefix: &[u8]) -> Result<Option<String>> {
+async fn mark(
+    remote: &Remote,
+    client: &RaftKVClient,
+    printer: &Printer,
+    prefix: &[u8],
+) -> Result<Option<String>> {
     let name = client.current_keyspace().await?.name;
     match client.admin().mark_history(Some(&name)).await {
         Ok(unix_ms) => {
-            let (program, time) = (format!("{PROGRAM} --keyspace {name}"), rfc3339_millis(unix_ms));
+            let program = format!("{} --keyspace {name}", remote.program);
+            let time = rfc3339_millis(unix_ms);
             let command = format!(
                 "{program} export --before {time} -- {} | {program} import --if-absent",
                 shell_word(prefix)

@@ -41,7 +41,7 @@ pub async fn keyspace(remote: &Remote, printer: &mut Printer, command: KeyspaceC
         KeyspaceCommand::Create(create) => create_keyspace(remote, printer, create).await,
         KeyspaceCommand::Delete { name, force } => {
             let ended = remote.admin().await?.delete_keyspace(&name, force).await;
-            print_end_with_undo(printer, ended, &name)
+            print_end_with_undo(remote, printer, ended, &name)
         }
         KeyspaceCommand::Quota { name, quotas } => set_quota(remote, printer, &name, quotas).await,
         KeyspaceCommand::Resume { name } => resume(remote, printer, &name).await,

@@ -98,7 +98,7 @@ async fn carry_out(
     };
     let keyspace = client.current_keyspace().await?.name;
     let ended = admin.change(change).await;
-    print_end_with_undo(printer, ended, &keyspace)
+    print_end_with_undo(remote, printer, ended, &keyspace)
 }
 
 /// Asks if a dry run finds breaking changes. A no is an error, and false means that nothing was asked.

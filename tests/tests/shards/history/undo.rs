@@ -4,7 +4,7 @@ use std::{fs, process::Command};
 
 use raft_kv_tests::{Node, NodeOptions, binary};
 
-use super::{run, word_after};
+use super::{mark, open_shop, run, word_after};
 
 /// The first word that a command prints.
 #[track_caller]
@@ -109,4 +109,25 @@ fn a_restore_in_place_takes_its_keyspace_from_the_variable_and_saves_in_the_work
     let ran = in_shop(&["--from-keyspace", "shop", "--save-to", "again"]);
     assert!(ran.status.success(), "{ran:?}");
     run(&node, "--keyspace shop get price", 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn printed_commands_repeat_the_flag_for_endpoints_and_a_rollbacks_is_no_repair() {
+    let node = NodeOptions::new().shards(1).start();
+    mark(&open_shop(&node.client().await).await).await;
+    run(&node, "--keyspace shop plugin activate prices 0.2.0", 0);
+    run(&node, "put price 25", 0);
+    let flag = format!("--endpoints {}", node.endpoint());
+    for (line, words) in [
+        ("--keyspace shop plugin activate prices 0.2.1", "Repair single objects"),
+        ("--keyspace shop plugin rollback prices", "a rollback repairs no data"),
+        ("keyspace delete shop --force", "to bring the keyspace back"),
+        ("delete --prefix price", "to bring the keys back"),
+        ("restore --before now --replace --save-to ~/saved --work-dir ~/work", "to go back to it"),
+    ] {
+        let said = run(&node, &format!("{line} {flag}"), 0);
+        assert!(said.contains(words), "{said}");
+        assert!(said.contains(&format!("raft-kv-client {flag} --keyspace ")), "{said}");
+        assert!(!said.contains("raft-kv-client --keyspace "), "{said}");
+    }
 }

@@ -57,5 +57,5 @@ pub(super) async fn restore_into(
         (past.restore(client, options).await?, None)
     };
     let summary = with_moment(placed(remote, &manifest, "is restored"), &manifest);
-    Ok(paused(with_saved(summary, name, saved), name))
+    Ok(paused(remote, with_saved(remote, summary, name, saved), name))
 }

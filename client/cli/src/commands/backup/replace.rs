@@ -35,18 +35,25 @@ pub(super) async fn replace(
     let Replaced { manifest, saved, .. } =
         Box::pin(backup::replace(client, &found.path, &save_to, options)).await?;
     let name = manifest.destination(client);
-    Ok(paused(with_saved(placed(remote, &manifest, "is restored"), name, saved), name))
+    let summary = placed(remote, &manifest, "is restored");
+    Ok(paused(remote, with_saved(remote, summary, name, saved), name))
 }
 
 /// Adds an empty line, and the way back if a state was saved.
-pub(super) fn with_saved(summary: Summary, name: &str, saved: Option<PathBuf>) -> Summary {
+pub(super) fn with_saved(
+    remote: &Remote,
+    summary: Summary,
+    name: &str,
+    saved: Option<PathBuf>,
+) -> Summary {
     let (mut text, mut object) = summary;
     text.push('\n');
     if let Some(saved) = saved.map(|saved| saved.to_string_lossy().into_owned()) {
         text += &format!(
             "the state before is saved in {0}; to go back to it:\n  \
-             raft-kv-client --keyspace {name} restore {0} --replace\n",
-            escape(&saved)
+             {1} --keyspace {name} restore {0} --replace\n",
+            escape(&saved),
+            remote.program
         );
         object["saved"] = saved.into();
     }
@@ -54,11 +61,12 @@ pub(super) fn with_saved(summary: Summary, name: &str, saved: Option<PathBuf>) -
 }
 
 /// Adds how to end the pause of a restored keyspace.
-pub(super) fn paused((mut text, mut object): Summary, name: &str) -> Summary {
+pub(super) fn paused(remote: &Remote, (mut text, mut object): Summary, name: &str) -> Summary {
     text += &format!(
         "keyspace {name} serves, and is paused; to run its timers, workflows, messages and outside \
-         calls:\n  raft-kv-client keyspace resume {name}\n\
-         TTLs and leases are not paused: those that have ended since the backup end again\n"
+         calls:\n  {} keyspace resume {name}\n\
+         TTLs and leases are not paused: those that have ended since the backup end again\n",
+        remote.program
     );
     object["paused"] = true.into();
     (text, object)

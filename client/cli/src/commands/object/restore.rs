@@ -1,7 +1,9 @@
 //! `object restore`: puts objects back to one moment of history, each by itself.
 
 use raft_kv_backup::Moment;
-use raft_kv_client::{Error, OpenMomentResponse, RaftKVClient, RestoreObjectResponse};
+use raft_kv_client::{
+    Error, OpenMomentResponse, RaftKVClient, RestoreObjectResponse, scripting::quoted,
+};
 use raft_kv_text::{escape, rfc3339_millis};
 use serde_json::{Value, json};
 
@@ -20,12 +22,13 @@ pub(super) async fn restore(
     client.objects().describe().await?;
     let options = remote.transfer(&Rate { bytes_per_second: None });
     let moment = Moment::open(client, asked.before, &options).await?;
-    let ended = restore_from(printer, client, asked, moment.info()).await;
+    let ended = restore_from(remote, printer, client, asked, moment.info()).await;
     moment.close().await;
     ended
 }
 
 async fn restore_from(
+    remote: &Remote,
     printer: &mut Printer,
     client: &RaftKVClient,
     asked: &RestoreObjects,
@@ -44,7 +47,8 @@ async fn restore_from(
     if !changed.is_empty() {
         let of_type = asked.object_type.as_ref().map(|name| format!(" --type {}", quoted(name)));
         let command = format!(
-            "raft-kv-client --keyspace {} object restore --before {marked}{} -- {}",
+            "{} --keyspace {} object restore --before {marked}{} -- {}",
+            remote.program,
             moment.keyspace,
             of_type.unwrap_or_default(),
             changed.join(" ")
@@ -124,13 +128,4 @@ fn describe(answer: &RestoreObjectResponse, is_dry_run: bool) -> String {
 /// Prints a line for people only.
 fn say(printer: &mut Printer, line: &str) -> Result {
     printer.print(&format!("{}\n", escape(line)), None::<Value>)
-}
-
-/// A word as a shell takes it.
-fn quoted(word: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "_-./:@".contains(letter);
-    match word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
 }

@@ -80,6 +80,9 @@ pub(super) struct Deploy {
     pub(super) output: Output,
     #[command(flatten)]
     pub(super) credentials: CredentialFlags,
+    /// The beginning of the commands that are printed for pasting.
+    #[arg(skip)]
+    pub(super) program: String,
 }
 
 /// The result in JSON.
@@ -258,8 +261,8 @@ impl Deploy {
         if let Some(switch) = self.plan(&client, has_objects, &mut report).await? {
             self.rehearse(&client, &switch, &mut report).await?;
             let operation = report.operation.insert(self.activate(&client, switch).await?);
-            if let Some(undo) = operation.undo_command(&keyspace) {
-                say(&format!("to return to the data as it was before: {undo}"))?;
+            if let Some(undo) = operation.undo_advice(&self.program, &keyspace) {
+                say(&undo)?;
             }
             say(&report.runs())?;
         }

@@ -211,6 +211,7 @@ fn read_arguments() -> Result<Action, clap::Error> {
     let mut action = Arguments::from_arg_matches(&matches)?.command;
     if let (Action::Deploy(deploy), Some((_, matches))) = (&mut action, matches.subcommand()) {
         deploy.credentials.prefer_flags(matches);
+        deploy.program = raft_kv_client::scripting::client_program(matches);
         raft_kv_client::variables::check_client(matches)
             .map_err(|typo| clap::Error::raw(clap::error::ErrorKind::InvalidValue, typo + "\n"))?;
     }
