@@ -513,7 +513,7 @@ pub struct ByPrefix {
     /// With --prefix: print the keys, and delete nothing.
     #[arg(long, requires = "prefix", conflicts_with_all = ["hex", "if_version"])]
     pub dry_run: bool,
-    /// Confirm that the empty prefix deletes all keys.
+    /// Confirm that the empty prefix deletes all keys, and delete even if history cannot be marked.
     #[arg(long, requires = "prefix", conflicts_with_all = ["hex", "if_version"])]
     pub force: bool,
 }

@@ -4,12 +4,12 @@
 //! *Invariant:* so the marked moment has every value that is deleted, whatever others write meanwhile.
 
 use raft_kv_client::{Error, Operation, RaftKVClient, Version, scripting::is_transient};
-use raft_kv_text::{escape, escape_bytes, rfc3339_millis};
+use raft_kv_text::{escape, escape_bytes, escape_json, rfc3339_millis};
 use serde_json::json;
 
 use crate::{
     Failure, Printer, Remote, Result,
-    args::ByPrefix,
+    args::{ByPrefix, Output},
     json::with_bytes,
     sorter::{Sorted, Sorter},
 };
@@ -46,7 +46,7 @@ pub async fn delete_prefix(
     check_role(&client, prefix).await?;
     let keys = list(&client, printer, prefix).await?;
     let undo_command = match keys.next_key() {
-        Some(_) => mark(remote, &client, printer, prefix).await?,
+        Some(_) => mark(remote, &client, printer, prefix, asked.force).await?,
         None => None,
     };
     let mut counts = Counts::default();
@@ -102,12 +102,13 @@ fn print_keys(printer: &mut Printer, mut keys: Sorted) -> Result {
     Ok(())
 }
 
-/// Keeps a moment if it can, and names the way back at once, since the deletion may be interrupted.
+/// Keeps a moment, and names the way back at once, since the deletion may be interrupted.
 async fn mark(
     remote: &Remote,
     client: &RaftKVClient,
     printer: &Printer,
     prefix: &[u8],
+    force: bool,
 ) -> Result<Option<String>> {
     let name = client.current_keyspace().await?.name;
     match client.admin().mark_history(Some(&name)).await {
@@ -118,14 +119,32 @@ async fn mark(
                 "{program} export --before {time} -- {} | {program} import --if-absent",
                 shell_word(prefix)
             );
-            printer.note(&format!("to bring the keys back: {command}"));
+            let line = match printer.output {
+                Output::Text => format!("to bring the keys back: {command}"),
+                Output::Json => {
+                    escape_json(&json!({ "undo_command": command }).to_string()).into_owned()
+                }
+            };
+            printer.progress.note(&line);
             Ok(Some(command))
         }
-        Err(error) => {
+        Err(error) if force || is_lasting(&error) => {
             printer.warn(&format!("no moment of history is marked before the deletion: {error}"));
             Ok(None)
         }
+        Err(error) => {
+            printer.warn("no key is deleted: try again, or add --force to delete with no way back");
+            Err(error.into())
+        }
     }
+}
+
+/// Whether a mark has failed because the cluster keeps no history, or the caller lacks the role.
+fn is_lasting(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Conflict { .. } | Error::Unsupported { .. } | Error::PermissionDenied { .. }
+    )
 }
 
 async fn delete_all(
@@ -187,6 +206,15 @@ fn shell_word(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_lasting_failure_of_the_mark_lets_the_deletion_go_on() {
+        let message = String::new;
+        assert!(is_lasting(&Error::Conflict { message: message() }));
+        assert!(is_lasting(&Error::PermissionDenied { message: message() }));
+        assert!(!is_lasting(&Error::Unavailable { message: message() }));
+        assert!(!is_lasting(&Error::Internal { message: message() }));
+    }
 
     #[test]
     fn a_shell_reads_any_prefix_as_it_was() {

@@ -209,8 +209,19 @@ fn a_prefix_is_deleted_and_the_printed_command_brings_back_what_is_absent() {
         let said = "keys imported: 0\nkeys past their deadline: 1 (they are skipped)\n";
         assert_eq!((ran.code, ran.text().as_str()), (0, said), "{ran:?}");
     }
-    let all = output(&node, "--output json delete --force --prefix ").json().remove(0);
+    let ran = output(&node, "--output json delete --force --prefix ");
+    let (all, early) = (ran.json().remove(0), serde_json::from_str::<Value>(&ran.stderr).unwrap());
+    assert_eq!(early["undo_command"], all["undo_command"]);
     assert_eq!(all["deleted_keys"], "1102");
     assert!(all["undo_command"].is_string());
     assert_eq!(count(), 0);
+}
+
+#[test]
+fn without_history_a_prefix_is_deleted_with_a_warning() {
+    let node = NodeOptions::new().shards(1).env("RAFT_KV_STORAGE_HISTORY_TIME", "0").start();
+    run(&node, "put price 25", 0);
+    let deleted = output(&node, "delete --prefix p");
+    assert_eq!(deleted.text(), "keys deleted: 1\n");
+    assert!(deleted.stderr.contains("no moment of history is marked"), "{deleted:?}");
 }

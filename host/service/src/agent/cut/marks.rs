@@ -84,7 +84,8 @@ impl Cuts {
     pub(super) fn place_for(&self, report: &mut CutReport) -> Option<JournalPlace> {
         let refuse = |lack: &HistoryLack| {
             report.mark_refusal = lack.to_string();
-            report.is_refusal_lasting = *lack != HistoryLack::Point;
+            // Callers go on without a mark after a lasting refusal, so a purge or a full disk is none.
+            report.is_refusal_lasting = *lack == HistoryLack::Off;
         };
         self.machine.storage().history().place().inspect_err(refuse).ok()
     }
