@@ -90,6 +90,19 @@ fn the_keys_that_differ_are_listed_across_a_split_and_xargs_reads_them_whole() {
 }
 
 #[test]
+fn an_unprintable_key_is_left_off_the_list_which_then_fails() {
+    let node = start();
+    let good = mark(&node, "default");
+    for line in ["put plain 1", "put a\tb 1"] {
+        run(&node, line, 0);
+    }
+    let listed = cli::run(&node.endpoint(), ["history", "changes", "--after", good.as_str()]);
+    assert_eq!((listed.code, listed.text().as_str()), (2, "plain\n"), "{listed:?}");
+    assert!(listed.stderr.contains(r"created, and not listed: a\tb"), "{listed:?}");
+    assert_eq!(changes(&node, &format!("--after {good}")), "created a\tb, created plain");
+}
+
+#[test]
 fn objects_are_listed_by_their_keys_and_types() {
     let node = start();
     let archive = workspace().join("tests/fixtures/level-4.tar.xz");

@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::past::{open, read_rows};
 use crate::{
     Failure, Printer, Remote, Result,
-    args::Changes,
+    args::{Changes, Output},
     json::with_bytes,
     sorter::{Sorted, Sorter},
     stored::{Layout, interface_of},
@@ -183,7 +183,7 @@ fn stored_name(interfaces: &[Interface], name: &str) -> Result<String> {
 fn print_changes(printer: &mut Printer, compared: Compared) -> Result {
     let Compared { mut notes, added_type, times: [from, to] } = compared;
     let (mut states, mut counts) = (States::default(), [0_u64; 3]);
-    let (mut other_types, mut has_unprintable) = (BTreeSet::new(), false);
+    let (mut other_types, mut left_off) = (BTreeSet::new(), 0_u64);
     while let Some((name, note)) = notes.pop()? {
         states.add(note.try_into().expect("`compare` has written the note"));
         if notes.next_key() == Some(name.as_slice()) {
@@ -198,8 +198,13 @@ fn print_changes(printer: &mut Printer, compared: Compared) -> Result {
         }
         counts[change as usize] += 1;
         let text = str::from_utf8(&key).ok().filter(|text| escape(text) == *text);
-        has_unprintable |= text.is_none();
-        let line = line_for_xargs(&text.map_or_else(|| escape_bytes(&key), str::to_owned));
+        // `xargs` would pass the escaped form on, which is another key.
+        if text.is_none() && printer.output == Output::Text {
+            left_off += 1;
+            printer.warn(&format!("{}, and not listed: {}", change.name(), escape_bytes(&key)));
+            continue;
+        }
+        let line = line_for_xargs(text.unwrap_or_default());
         printer.print(&line, [with_bytes(json!({ "change": change.name() }), "key", &key)])?;
     }
     printer.out.flush()?;
@@ -207,10 +212,6 @@ fn print_changes(printer: &mut Printer, compared: Compared) -> Result {
     printer.note(&format!(
         "from {from} to {to}: {created} created, {changed} changed, {deleted} deleted"
     ));
-    if has_unprintable {
-        printer
-            .warn("keys with unprintable bytes are shown escaped: --output json has them exactly");
-    }
     if added_type.is_empty() {
         for name in other_types {
             // With JSON too: a repair must not miss these objects.
@@ -218,7 +219,12 @@ fn print_changes(printer: &mut Printer, compared: Compared) -> Result {
             printer.progress.warn(&warning);
         }
     }
-    Ok(())
+    match left_off {
+        0 => Ok(()),
+        _ => Err(Failure::BadUsage(format!(
+            "the list lacks the keys with unprintable bytes ({left_off}): --output json has all keys"
+        ))),
+    }
 }
 
 /// Without the backslashes, `xargs` would take the key `a b` for the two keys `a` and `b`.
