@@ -117,6 +117,7 @@ async fn printed_commands_repeat_the_flag_for_endpoints_and_a_rollbacks_is_no_re
     mark(&open_shop(&node.client().await).await).await;
     run(&node, "--keyspace shop plugin activate prices 0.2.0", 0);
     run(&node, "put price 25", 0);
+    run(&node, "put other 1", 0);
     let flag = format!("--endpoints {}", node.endpoint());
     for (line, words) in [
         ("--keyspace shop plugin activate prices 0.2.1", "Repair single objects"),
