@@ -30,7 +30,7 @@
 //! the endpoint in the variables `AWS_*`. A [`Series`] keeps the newest backups, and [`list()`] finds them.
 //! A [`Follower`] keeps a copy a few seconds behind its keyspace, and [`Followed`] reads any time of that.
 //!
-//! *Architecture invariant:* this crate reaches a cluster only through `raft-kv-client`, and never knows
+//! *Architecture invariant:* this crate reaches a cluster only through `raft-kv-client`, and no backup or restore knows
 //! what a plugin's rows mean. It holds some blocks of rows at a time, whatever the cluster's size.
 
 #![forbid(unsafe_code)]
@@ -56,6 +56,8 @@ mod scope;
 mod series;
 mod set;
 mod store;
+#[doc(hidden)]
+pub mod stored;
 mod verify;
 mod visit;
 mod walk;

@@ -2,7 +2,7 @@
 
 use std::{error::Error as _, io, path::PathBuf};
 
-use raft_kv_backup::{Cause, Span, Stopped};
+use raft_kv_backup::{Cause, Span, Stopped, stored::Unreadable};
 use raft_kv_client::{ClusterOperation, Error, PluginErrorKind, scripting::code_of};
 use raft_kv_text::escape;
 use serde_json::{Value, json};
@@ -232,6 +232,15 @@ impl Failure {
             error["perhaps_imported"] = spans(&stopped.unknown);
         }
         json!({ "error": error })
+    }
+}
+
+impl From<Unreadable> for Failure {
+    fn from(cause: Unreadable) -> Self {
+        Self::OtherPlugin(format!(
+            "{cause}: choose another time from `history list`, or copy a moment with `restore \
+             --from-keyspace`, and see `plugin rows`"
+        ))
     }
 }
 

@@ -15,7 +15,6 @@ mod progress;
 mod remote;
 mod retry;
 mod sorter;
-mod stored;
 mod text;
 mod top;
 

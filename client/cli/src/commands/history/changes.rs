@@ -5,13 +5,16 @@
 
 use std::{collections::BTreeSet, mem, os::unix::ffi::OsStrExt};
 
-use raft_kv_backup::{Moment, Row};
+use bytes::Bytes;
+use raft_kv_backup::{
+    Moment, Row,
+    stored::{Layout, States},
+};
 use raft_kv_client::Before;
 use raft_kv_interface::Interface;
 use raft_kv_sdk::storage::{Key, KeyBytes};
 use raft_kv_text::{escape, escape_bytes, rfc3339_millis};
 use serde_json::json;
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::past::{open, read_rows};
 use crate::{
@@ -19,16 +22,10 @@ use crate::{
     args::{Changes, Output},
     json::with_bytes,
     sorter::{Sorted, Sorter},
-    stored::{Layout, interface_of},
 };
-
-const WITHOUT_LISTING: &str = "copy a moment with `restore --from-keyspace`, and see `plugin rows`";
 
 /// The earlier moment and the later one.
 type Moments<'m, 'a> = [&'m Moment<'a>; 2];
-
-/// The moment's place in [`Moments`], whether the row is a head, whether its TTL ends by the later moment, and its hash.
-type Note = [u8; 11];
 
 /// The notes of two moments.
 struct Compared {
@@ -36,51 +33,6 @@ struct Compared {
     /// The type to list; empty for keys and for the main type.
     added_type: String,
     times: [String; 2],
-}
-
-/// One key or object at both moments.
-#[derive(Default)]
-struct States {
-    exists: [bool; 2],
-    /// The sums of the rows' hashes.
-    sums: [u64; 2],
-    is_due: bool,
-}
-
-#[derive(Clone, Copy)]
-enum Change {
-    Created,
-    Changed,
-    Deleted,
-}
-
-impl Change {
-    fn name(self) -> &'static str {
-        match self {
-            Change::Created => "created",
-            Change::Changed => "changed",
-            Change::Deleted => "deleted",
-        }
-    }
-}
-
-impl States {
-    fn add(&mut self, [side, is_head, is_due, hash @ ..]: Note) {
-        let side = usize::from(side);
-        self.exists[side] |= is_head == 1;
-        self.sums[side] = self.sums[side].wrapping_add(u64::from_le_bytes(hash));
-        self.is_due |= is_due == 1;
-    }
-
-    fn change(&self) -> Option<Change> {
-        match self.exists {
-            [false, true] => Some(Change::Created),
-            [true, true] if self.sums[0] != self.sums[1] => Some(Change::Changed),
-            // An expiry is no change: until the row is reclaimed, the slot's digest does not show it.
-            [true, false] if !self.is_due => Some(Change::Deleted),
-            _ => None,
-        }
-    }
 }
 
 pub(super) async fn changes(remote: &Remote, printer: &mut Printer, asked: Changes) -> Result {
@@ -122,10 +74,7 @@ async fn compare(printer: &Printer, moments: Moments<'_, '_>, asked: &Changes) -
             let Some(part) = part.filter(|part| part.key.starts_with(prefix)) else {
                 return Ok(());
             };
-            let is_due = part.expires_at_ms.is_some_and(|deadline| deadline <= to_ms);
-            let seed = xxh3_64(&row.key) ^ part.expires_at_ms.unwrap_or(0);
-            let mut note = vec![side, u8::from(part.is_head), u8::from(is_due)];
-            note.extend(xxh3_64_with_seed(part.content, seed).to_le_bytes());
+            let note = part.note(&row.key, side, to_ms).to_vec();
             let mut name = Vec::new();
             (part.key, part.added_type).encode_key(&mut name);
             sorter.push(name, note)
@@ -137,34 +86,17 @@ async fn compare(printer: &Printer, moments: Moments<'_, '_>, asked: &Changes) -
 
 /// The one layout of all plugins of the moments, and their interfaces if they have objects.
 async fn layout_of(moments: Moments<'_, '_>) -> Result<(Layout, Vec<Interface>)> {
-    let (mut layouts, mut interfaces) = (Vec::new(), Vec::new());
+    let mut plugins = Vec::new();
     for moment in moments {
         for plugin in &moment.info().plugins {
-            layouts.push(match plugin.name.as_str() {
-                "kv" => Layout::KeyValue,
-                "etcd" => Layout::Etcd,
-                name => {
-                    let Some(interface) = interface_of(&moment.module(&plugin.sha256).await?)
-                    else {
-                        return Err(Failure::OtherPlugin(format!(
-                            "history changes requires the plugin kv, etcd or one with objects, \
-                             and cannot read the rows of {name}: {WITHOUT_LISTING}"
-                        )));
-                    };
-                    interfaces.push(interface);
-                    Layout::Objects
-                }
-            });
+            let module = match Layout::of_name(&plugin.name) {
+                Some(_) => Bytes::new(),
+                None => moment.module(&plugin.sha256).await?,
+            };
+            plugins.push((plugin.name.clone(), module));
         }
     }
-    layouts.dedup();
-    match layouts[..] {
-        [layout] => Ok((layout, interfaces)),
-        _ => Err(Failure::OtherPlugin(format!(
-            "the keyspace ran plugins of different kinds at the two moments: choose other times \
-             from `history list`, or {WITHOUT_LISTING}"
-        ))),
-    }
+    Ok(Layout::of_all(&plugins)?)
 }
 
 /// A type's name in rows, by the latest interface that has the type.

@@ -3,7 +3,7 @@
 //! A moment gives its rows slot by slot, so they pass through a [`Sorter`]. A command closes its moments before it
 //! prints: a slow reader then holds nothing on the nodes, and the next command of a pipe can open its own.
 
-use raft_kv_backup::{Error as BackupError, ExportLines, Moment, Options, Row};
+use raft_kv_backup::{Error as BackupError, ExportLines, Moment, Options, Row, stored::live_value};
 use raft_kv_client::{Before, RaftKVClient};
 use raft_kv_proto::{message, v1::KeyValue};
 use raft_kv_text::rfc3339_millis;
@@ -12,7 +12,6 @@ use crate::{
     Failure, Printer, Result,
     commands::keys::print_lines,
     sorter::{Sorted, Sorter},
-    stored::live_value,
 };
 
 /// How often the progress is updated.

@@ -1,12 +1,13 @@
 //! The keys and objects that stored rows belong to. History has rows, and no plugin that could be asked about them.
+//! The command line and the node's preview of a restore compare two moments by these rules.
 //!
 //! Later versions of a plugin read its rows, so these layouts never change. They are described in
 //! `plugins/kv/src/machine/row.rs`, `plugins/etcd/src/machine/rows.rs` and `sdk/src/storage/mod.rs`.
 
+use bytes::Bytes;
 use raft_kv_interface::{Interface, SECTION};
 use raft_kv_sdk::storage::Key;
-
-use crate::{Failure, Result};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// In the version of a value of `kv`: its deadline follows.
 const HAS_DEADLINE: u64 = 1 << 63;
@@ -19,6 +20,22 @@ const TABLES: u8 = 6;
 const FIELDS: u8 = 8;
 const ADDED_FIELDS: u8 = 9;
 const ADDED_TABLES: u8 = 10;
+
+type Result<T> = std::result::Result<T, Unreadable>;
+
+/// Why rows cannot be listed as keys or objects.
+#[derive(Debug, thiserror::Error)]
+pub enum Unreadable {
+    #[error(
+        "a comparison requires the plugin kv, etcd or one with objects, and cannot read the rows \
+         of {0}"
+    )]
+    Plugin(String),
+    #[error("the keyspace ran plugins of different kinds at the two moments")]
+    Mixed,
+    #[error("the keyspace had a value without a version, which another plugin than kv wrote")]
+    Unversioned,
+}
 
 /// The way in which a plugin stores its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +65,83 @@ pub struct Part<'a> {
     pub expires_at_ms: Option<u64>,
 }
 
+/// A part's moment (0 for the earlier one), whether it is a head, whether its TTL ends by the later moment, and its hash.
+pub type Note = [u8; 11];
+
+/// One key or object at both moments.
+#[derive(Default)]
+pub struct States {
+    exists: [bool; 2],
+    /// The sums of the rows' hashes.
+    sums: [u64; 2],
+    is_due: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    Created,
+    Changed,
+    Deleted,
+}
+
+impl Change {
+    pub fn name(self) -> &'static str {
+        match self {
+            Change::Created => "created",
+            Change::Changed => "changed",
+            Change::Deleted => "deleted",
+        }
+    }
+}
+
+impl States {
+    pub fn add(&mut self, [side, is_head, is_due, hash @ ..]: Note) {
+        let side = usize::from(side);
+        self.exists[side] |= is_head == 1;
+        self.sums[side] = self.sums[side].wrapping_add(u64::from_le_bytes(hash));
+        self.is_due |= is_due == 1;
+    }
+
+    pub fn change(&self) -> Option<Change> {
+        match self.exists {
+            [false, true] => Some(Change::Created),
+            [true, true] if self.sums[0] != self.sums[1] => Some(Change::Changed),
+            // An expiry is no change: until the row is reclaimed, the slot's digest does not show it.
+            [true, false] if !self.is_due => Some(Change::Deleted),
+            _ => None,
+        }
+    }
+}
+
 impl Layout {
+    /// The layout that follows from a plugin's name. Otherwise its module decides.
+    pub fn of_name(plugin: &str) -> Option<Layout> {
+        match plugin {
+            "kv" => Some(Layout::KeyValue),
+            "etcd" => Some(Layout::Etcd),
+            _ => None,
+        }
+    }
+
+    /// The one layout of some plugins, and their interfaces if they have objects. Each plugin comes with its name,
+    /// and with its module unless [`Layout::of_name`] knows it.
+    pub fn of_all(plugins: &[(String, Bytes)]) -> Result<(Layout, Vec<Interface>)> {
+        let (mut layouts, mut interfaces) = (Vec::new(), Vec::new());
+        for (name, module) in plugins {
+            let named = Layout::of_name(name);
+            if named.is_none() {
+                let unreadable = || Unreadable::Plugin(name.clone());
+                interfaces.push(interface_of(module).ok_or_else(unreadable)?);
+            }
+            layouts.push(named.unwrap_or(Layout::Objects));
+        }
+        layouts.dedup();
+        match layouts[..] {
+            [layout] => Ok((layout, interfaces)),
+            _ => Err(Unreadable::Mixed),
+        }
+    }
+
     /// A row's part at a time; none for an internal row, a tombstone or an expired value.
     pub fn part_of<'a>(self, key: &[u8], row: &'a [u8], unix_ms: u64) -> Result<Option<Part<'a>>> {
         Ok(match self {
@@ -71,6 +164,16 @@ impl<'a> Part<'a> {
     fn head(key: &[u8], added_type: String, content: &'a [u8]) -> Self {
         Part { key: key.to_vec(), added_type, is_head: true, content, expires_at_ms: None }
     }
+
+    /// `row_key` is the key of its row, and `later_ms` the time of the later moment.
+    pub fn note(&self, row_key: &[u8], side: u8, later_ms: u64) -> Note {
+        let is_due = self.expires_at_ms.is_some_and(|deadline| deadline <= later_ms);
+        let seed = xxh3_64(row_key) ^ self.expires_at_ms.unwrap_or(0);
+        let mut note: Note = [0; 11];
+        note[..3].copy_from_slice(&[side, u8::from(self.is_head), u8::from(is_due)]);
+        note[3..].copy_from_slice(&xxh3_64_with_seed(self.content, seed).to_le_bytes());
+        note
+    }
 }
 
 /// The value in a row of `kv` at a time; none if it has expired, or the row is only one of the expiry index.
@@ -90,11 +193,7 @@ pub fn live_value(row: &[u8], unix_ms: u64) -> Result<Option<Value<'_>>> {
 }
 
 fn take_word(row: &[u8]) -> Result<(u64, &[u8])> {
-    let Some((word, rest)) = row.split_first_chunk() else {
-        let message = "the keyspace had a value without a version, which another plugin than kv \
-                       wrote: copy the moment with `restore --from-keyspace`, and see `plugin rows`";
-        return Err(Failure::OtherPlugin(message.to_owned()));
-    };
+    let (word, rest) = row.split_first_chunk().ok_or(Unreadable::Unversioned)?;
     Ok((u64::from_le_bytes(*word), rest))
 }
 
@@ -125,7 +224,7 @@ fn object_part<'a>(key: &[u8], row: &'a [u8]) -> Option<Part<'a>> {
 }
 
 /// The interface of a module, if it has objects.
-pub fn interface_of(module: &[u8]) -> Option<Interface> {
+fn interface_of(module: &[u8]) -> Option<Interface> {
     // The magic number and the version precede the sections.
     let mut rest = module.get(8..)?;
     loop {
