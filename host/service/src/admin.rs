@@ -38,7 +38,7 @@ pub use cluster::{
 pub use confirmation::Confirmations;
 pub use differences::Differences;
 pub use faults::Faults;
-pub use history::{ChangeStream, HistoryFront};
+pub use history::{ChangeStream, HistoryFront, OpenMoment};
 pub(super) use inspection::NodeLog;
 pub use inspection::{
     ClusterActivity, Inspection, MAX_LOG_LINES, NodeActivity, OperationActivity, PluginActivity,

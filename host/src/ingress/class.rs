@@ -265,6 +265,12 @@ impl Class {
             ("admin", Some("timer/retry" | "timer/drop")) if !is_read => {
                 traced("/admin/{call}").role_in_keyspace(Role::Admin).audited(Audit::Change)
             }
+            ("admin", Some("history")) if is_read => {
+                traced("/admin/{call}").role_in_keyspace(Role::Backup).audited(Audit::Read)
+            }
+            ("admin", Some("history/preview")) if !is_read => {
+                traced("/admin/{call}").role_in_keyspace(Role::Backup).audited(Audit::Change)
+            }
             ("admin", Some("auth/users")) if is_read => {
                 traced("/admin/{call}").role(Role::Backup).audited(Audit::Change)
             }

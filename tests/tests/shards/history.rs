@@ -5,6 +5,7 @@ mod look;
 mod moments;
 mod objects;
 mod oracle;
+mod preview;
 mod purge;
 mod undo;
 

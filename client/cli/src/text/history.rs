@@ -33,6 +33,7 @@ fn remarks(span: &HistorySpan) -> String {
         "" => None,
         "activate_plugin" => Some("an activation"),
         "roll_back_plugin" => Some("a rollback"),
+        "replace_keyspace" => Some("a restore"),
         "delete_keyspace" => Some("the deletion of the keyspace"),
         "delete" => Some("the deletion of a shard"),
         other => Some(other),

@@ -8,6 +8,7 @@ mod follow;
 mod marker;
 mod open;
 mod purge;
+mod reading;
 mod timeline;
 
 use std::{
@@ -36,10 +37,11 @@ use super::{BackupFront, keyspace::check_name};
 use crate::{
     Caller, KeyspaceId, ServiceError,
     agent::{Cuts, Orders},
-    caller,
+    caller, current_keyspace,
     part::part,
 };
 pub use follow::ChangeStream;
+pub use reading::OpenMoment;
 use timeline::Timeline;
 
 /// A node that takes longer counts as missing.
@@ -128,9 +130,18 @@ impl HistoryFront {
             Request::Delete(deletion) => table.named(&deletion.shard).ok()?.keyspace,
             _ => return None,
         };
+        self.mark_ahead_of(keyspace, request.name()).await
+    }
+
+    /// The same before a restore in place closes the call's keyspace. A keyspace that is closed already gets no mark.
+    pub async fn mark_before_restore(&self) {
+        self.mark_ahead_of(current_keyspace(), "replace_keyspace").await;
+    }
+
+    async fn mark_ahead_of(&self, keyspace: KeyspaceId, operation: &str) -> Option<u64> {
         self.check_level().ok()?;
         let within = caller::in_time(4 * MARKED_BEFORE_OPERATION_WITHIN) / 4;
-        let marking = self.mark_within(keyspace, request.name(), within);
+        let marking = self.mark_within(keyspace, operation, within);
         timeout(within, marking).await.ok()?.ok()
     }
 

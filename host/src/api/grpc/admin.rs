@@ -555,6 +555,9 @@ impl Admin for AdminApi {
         ));
         let (keyspace, encoded) = (current_keyspace().0.to_le_bytes(), request.encode_to_vec());
         let arguments: [&[u8]; 2] = [&keyspace, &encoded];
+        if request.step() == v1::replace_keyspace_request::Step::Begin {
+            Box::pin(self.admin.history.mark_before_restore()).await;
+        }
         let step = Box::pin(self.admin.backups.replace_keyspace(&request));
         let answer = self.admin.once("replace keyspace", &arguments, step).await;
         answer.map(Response::new).map_err(status_of)
@@ -565,9 +568,7 @@ impl Admin for AdminApi {
         request: Request<v1::ResumeKeyspaceRequest>,
     ) -> Answer<v1::ResumeKeyspaceResponse> {
         let name = request.into_inner().keyspace;
-        let resume = Box::pin(self.admin.backups.resume_keyspace(&name));
-        let was_paused = self.admin.once("resume keyspace", &[name.as_bytes()], resume).await;
-        let was_paused = was_paused.map_err(status_of)?;
+        let was_paused = keyspace::resume(&self.admin, &name).await.map_err(status_of)?;
         Ok(Response::new(message!(v1::ResumeKeyspaceResponse { was_paused })))
     }
 

@@ -5,6 +5,7 @@
 
 mod answer;
 mod grants;
+mod history;
 mod join_token;
 mod keyspace;
 mod level;
@@ -69,7 +70,7 @@ struct Description;
 
 pub(super) fn add_to(routes: Routes) -> Routes {
     let routes = grants::add_to(keyspace::add_to(join_token::add_to(level::add_to(routes))));
-    operation::table::add_to(plugin::add_to(users::add_to(routes)))
+    operation::table::add_to(plugin::add_to(users::add_to(history::add_to(routes))))
         .describe::<Description>()
         .serve(Get, "/admin/cluster", cluster)
         .serve(Get, "/admin/activity", activity)

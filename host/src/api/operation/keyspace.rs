@@ -10,6 +10,12 @@ use crate::ingress::{Auth, audit};
 /// A warning names at most this many users.
 const MOST_USERS: usize = 20;
 
+/// Ends the pause after a restore, and says whether the keyspace was paused.
+pub(in crate::api) async fn resume(admin: &AdminFront, name: &str) -> Result<bool, ServiceError> {
+    let resuming = Box::pin(admin.backups.resume_keyspace(name));
+    admin.once("resume keyspace", &[name.as_bytes()], resuming).await
+}
+
 /// The request in a message. The service fills in the defaults and the nodes.
 pub(in crate::api) fn creation(
     message: v1::CreateKeyspaceRequest,

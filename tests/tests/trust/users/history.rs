@@ -42,3 +42,33 @@ fn the_history_of_a_deleted_keyspace_needs_the_clusters_role() {
     says(&users.root, "--keyspace copy restore ~/earlier", 0);
     assert_eq!(says(&users.root, "--keyspace copy get card", 0), "4111\n");
 }
+
+#[test]
+fn a_tenant_previews_only_its_own_keyspace_and_only_the_clusters_admin_resumes_it() {
+    let users = Users::new();
+    let file = users.folder.path().join("audit.log");
+    let node = users.node().arg("--audit-file").arg(&file).start();
+    let ask = |token: &str, route: &str| send(&node, token, route, "");
+    let created = send(&node, &users.root, "POST /admin/keyspace", r#"{"keyspace": "shop"}"#);
+    assert_eq!(created.status, 200, "{}", created.text());
+    let owner = users.change(&node, "add owner --keyspace shop --admin");
+    let mark = ["--token", &owner, "--keyspace", "shop", "history", "mark"];
+    wait_for("a moment", PATIENCE, || (cli::run(&node.endpoint(), mark).code == 0).then_some(()));
+    let unix_ms = &ask(&owner, "GET /ks/shop/admin/history").json()["spans"][0]["to_unix_ms"];
+    let preview =
+        |name: &str| format!("POST /ks/{name}/admin/history/preview?before_unix_ms={unix_ms}");
+    // A tenant may have two moments open, so each preview has to close its own.
+    for _ in 0..3 {
+        let answer = ask(&owner, &preview("shop"));
+        assert_eq!(answer.json()["complete"], true, "{}", answer.text());
+    }
+    let resume = "POST /admin/keyspace/shop/resume";
+    for route in ["GET /ks/default/admin/history", &preview("default"), resume] {
+        assert_eq!(ask(&owner, route).status, 403, "{route}");
+    }
+    assert_eq!(ask(&users.root, resume).json()["was_paused"], false);
+    wait_for("the audit lines", PATIENCE, || {
+        let log = std::fs::read_to_string(&file).ok()?;
+        (log.contains("keyspace shop: the moment ") && log.contains(resume)).then_some(())
+    });
+}

@@ -24,6 +24,12 @@ pub(super) fn is_for_peer() -> bool {
 /// The messages of a shard for a backup, from this node's replica or another's.
 pub struct BackupStream(Source);
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reader {
+    Client,
+    Node,
+}
+
 enum Source {
     Here(Box<ShardStream>),
     Elsewhere(Box<Forwarded>),
@@ -46,6 +52,24 @@ impl BackupFront {
         cut: Option<u64>,
         request: v1::ReadShardRequest,
     ) -> Result<BackupStream, ServiceError> {
+        self.read_for(Reader::Client, cut, request).await
+    }
+
+    /// [`Self::read`] for this node itself, from whichever node has the shard at the cut.
+    pub(in crate::admin) async fn read_for_self(
+        &self,
+        cut: u64,
+        request: v1::ReadShardRequest,
+    ) -> Result<BackupStream, ServiceError> {
+        self.read_for(Reader::Node, Some(cut), request).await
+    }
+
+    async fn read_for(
+        &self,
+        reader: Reader,
+        cut: Option<u64>,
+        request: v1::ReadShardRequest,
+    ) -> Result<BackupStream, ServiceError> {
         let refusal = match self.read_here(cut, request.clone()).await {
             Ok(stream) => return Ok(stream),
             Err(refusal) => refusal,
@@ -53,7 +77,7 @@ impl BackupFront {
         let ServiceError::NotLeader { leader: Some((node, _)), .. } = &refusal else {
             return Err(refusal);
         };
-        self.forward(node_number(node), cut, request).await?.ok_or(refusal)
+        self.forward(reader, node_number(node), cut, request).await?.ok_or(refusal)
     }
 
     /// Reads a shard of a deleted keyspace at a moment of history. No node has a replica, so none forwards.
@@ -100,6 +124,7 @@ impl BackupFront {
     /// None if the client has to ask that node itself.
     async fn forward(
         &self,
+        reader: Reader,
         node: NodeId,
         cut: Option<u64>,
         request: v1::ReadShardRequest,
@@ -108,7 +133,7 @@ impl BackupFront {
         let Ok((keyspace, _, route)) = self.locate(split_mail_mark(request.slot).0) else {
             return Ok(None);
         };
-        if !self.routing.has_working_replica(route.group) {
+        if reader == Reader::Client && !self.routing.has_working_replica(route.group) {
             return Ok(None);
         }
         if request.content() == v1::ShardContent::Rows {

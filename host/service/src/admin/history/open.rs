@@ -31,17 +31,17 @@ const LOOK_EVERY: Duration = Duration::from_millis(25);
 
 /// A moment that is being opened. It grants nothing: each call checks the caller's role again.
 #[derive(Clone, PartialEq, Message)]
-struct Ticket {
+pub(super) struct Ticket {
     #[prost(string, tag = "1")]
     name: String,
     #[prost(uint64, tag = "2")]
-    keyspace: u64,
+    pub(super) keyspace: u64,
     #[prost(uint32, tag = "3")]
     slots: u32,
     #[prost(fixed64, tag = "4")]
     mark: u64,
     #[prost(fixed64, tag = "5")]
-    cut: u64,
+    pub(super) cut: u64,
 }
 
 impl Ticket {
@@ -170,7 +170,7 @@ impl HistoryFront {
         Ok((access, ticket))
     }
 
-    async fn choose(
+    pub(super) async fn choose(
         &self,
         access: &Access,
         before: Option<Before>,

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::api::{
     http::{Answer, AtAdmin, Fronts, Routes, json},
-    operation::keyspace::{creation, prefer_zone, set_quota, warnings},
+    operation::keyspace::{creation, prefer_zone, resume, set_quota, warnings},
 };
 
 #[derive(utoipa::OpenApi)]
@@ -21,6 +21,7 @@ use crate::api::{
     create_keyspace,
     keyspace,
     set_keyspace_quota,
+    resume_keyspace,
     leader_zone,
     set_leader_zone,
     clear_leader_zone
@@ -34,6 +35,7 @@ pub(super) fn add_to(routes: Routes) -> Routes {
         .serve(Post, "/admin/keyspace", create_keyspace)
         .serve(Get, "/admin/keyspace/{name}", keyspace)
         .serve(Post, "/admin/keyspace/{name}/quota", set_keyspace_quota)
+        .serve(Post, "/admin/keyspace/{name}/resume", resume_keyspace)
         .serve(Get, "/admin/keyspace/{name}/leader-zone", leader_zone)
         .serve(Put, "/admin/keyspace/{name}/leader-zone", set_leader_zone)
         .serve(Delete, "/admin/keyspace/{name}/leader-zone", clear_leader_zone)
@@ -110,6 +112,12 @@ struct SetLeaderZone {
 struct LeaderZone {
     /// Null for no preference.
     zone: Option<String>,
+}
+
+#[derive(Serialize, utoipa::ToSchema)]
+struct Resumed {
+    /// Whether this request found the keyspace paused.
+    was_paused: bool,
 }
 
 /// The operation that creates a keyspace.
@@ -193,6 +201,17 @@ async fn set_keyspace_quota(
     )
     .await?;
     Ok(Json(change).into_response())
+}
+
+/// Lets a restored keyspace's timers, workflows, messages and outside calls run again. This is one step, which
+/// `timeout` does not limit.
+#[utoipa::path(
+    post, path = "/admin/keyspace/{name}/resume", tag = "admin",
+    params(("name" = String, Path), Wait),
+    responses((status = 200, body = Resumed))
+)]
+async fn resume_keyspace(State(admin): AtAdmin, InPath(name): InPath<String>, _: Wait) -> Answer {
+    Ok(Json(Resumed { was_paused: resume(&admin, &name).await? }).into_response())
 }
 
 /// Shows the zone that a keyspace prefers for its leaders.

@@ -106,8 +106,10 @@ pub(super) const MONITOR: [&str; 36] = [
     "GET /admin/auth",
     "/raftkv.v1.Users/Confirm",
 ];
-pub(super) const BACKUP: [&str; 13] = [
+pub(super) const BACKUP: [&str; 15] = [
     "GET /admin/auth/users",
+    "GET /admin/history",
+    "POST /admin/history/preview",
     "/raftkv.v1.Users/Export",
     "/raftkv.v1.Cuts/TakeCut",
     "/raftkv.v1.Cuts/ReadShard",
@@ -237,6 +239,7 @@ pub(super) const ADMIN: &[&str] = &[
     "POST /admin/auth/users",
     "POST /admin/keyspace",
     "POST /admin/keyspace/{name}/quota",
+    "POST /admin/keyspace/{name}/resume",
     "POST /admin/level/hold",
     "POST /admin/level/raise",
     "POST /admin/node",
