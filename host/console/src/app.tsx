@@ -9,6 +9,7 @@ import { type Route, link, route } from "./lib/route";
 import { verdict } from "./model/health";
 import { type View, keepMonitoring, monitor, refresh } from "./model/monitor";
 import { identify, session, signOut } from "./model/session";
+import { HistoryPage } from "./pages/keyspaces/history";
 import { KeyspacePage } from "./pages/keyspaces/keyspace";
 import { Keyspaces } from "./pages/keyspaces/list";
 import { NodePage } from "./pages/node";
@@ -164,6 +165,8 @@ function Content({ section, at, me, view, isLoading }: ContentProps) {
   if (!title || !NAME.test(name ?? "")) return <Empty title="There is no such page">Choose one from the menu.</Empty>;
   if (section === "users") return <Users />;
   if (me.monitor && isLoading) return <Loading />;
+  if (section === "keyspaces" && name && at.segments[2] === "history")
+    return <HistoryPage key={name} name={name} view={view} />;
   if (section === "keyspaces")
     return name ? <KeyspacePage name={name} at={at} view={view} /> : <Keyspaces me={me} view={view} />;
   if (!view) return <Page title={title}>{!me.monitor && <NeedsRole role="monitor" what="This page" />}</Page>;

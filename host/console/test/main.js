@@ -7,6 +7,7 @@ import { accessTests } from "./access.js";
 import { browseTests } from "./browse.js";
 import { failureTests } from "./failures.js";
 import { figureTests } from "./figures.js";
+import { historyTests } from "./history.js";
 import { keyTests } from "./keys.js";
 import { objectTests } from "./objects.js";
 import { outboxTests } from "./outbox.js";
@@ -29,6 +30,7 @@ describe("the console", () => {
   describe("plugins", pluginTests);
   describe("outbox", outboxTests);
   describe("workflows", workflowTests);
+  describe("history", historyTests);
   describe("figures", figureTests);
   describe("all pages", pageTests);
   describe("failures", failureTests);

@@ -40,6 +40,7 @@ const browseAll = (t) =>
       const page = await visit(t, `keyspaces/my-${plugin}`);
       await page.locator(".tabs").waitFor();
       const routes = await page.locator(".tabs a").evaluateAll((links) => links.map(({ hash }) => hash.slice(2)));
+      if (plugin === "kv") routes.push("keyspaces/my-kv/history");
       if (plugin === "board")
         routes.push("keyspaces/my-board?key=hall", "keyspaces/my-board/workflows?key=hall&run=vote");
       // The last is the one that is open.

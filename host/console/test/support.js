@@ -112,10 +112,11 @@ class Cluster {
     rmSync(this.folder, { recursive: true });
   }
 
-  async cli(line) {
+  async cli(line, signal) {
     const env = { RAFT_KV_AUTH_FILE: "users.toml" };
     if (this.addresses) Object.assign(env, { RAFT_KV_ENDPOINTS: this.addresses[0], RAFT_KV_TOKEN: this.tokens.root });
-    return (await promisify(execFile)(program("raft-kv-client"), line.split(" "), { cwd: this.folder, env })).stdout;
+    return (await promisify(execFile)(program("raft-kv-client"), line.split(" "), { cwd: this.folder, env, signal }))
+      .stdout;
   }
 
   /** `call` is a method and a path. */

@@ -4,8 +4,9 @@ export interface Whoami {
   user: string | null;
   home: string;
   monitor: boolean;
+  backup: boolean;
   admin: boolean;
-  keyspaces: Record<string, { read: string[]; write: string[]; admin: boolean }>;
+  keyspaces: Record<string, { read: string[]; write: string[]; backup: boolean; admin: boolean }>;
 }
 
 export interface SlotRange {
@@ -110,6 +111,11 @@ export interface Keyspace {
   max_rate: number;
   max_bytes: number;
   full: boolean;
+  /** Since a restore. */
+  paused?: boolean;
+  /** Whether a restore in place is unfinished. */
+  replacing?: boolean;
+  closed_for_restore?: boolean;
   warnings?: string[];
 }
 

@@ -150,9 +150,9 @@ function* ofKeyspaces({ at, keyspaces }: Reading, deployments: Deployment[]): Ge
       link: link(["plugins", keyspace]),
     };
   }
-  for (const { keyspace, full, state, unowned_slots, warnings = [] } of keyspaces) {
-    for (const detail of warnings)
-      yield { tone: "plain", title: `${keyspace} has a warning`, detail, link: link(["plugins", keyspace]) };
+  for (const { keyspace, full, state, unowned_slots, paused, replacing, warnings = [] } of keyspaces) {
+    const page = link(paused || replacing ? ["keyspaces", keyspace, "history"] : ["plugins", keyspace]);
+    for (const detail of warnings) yield { tone: "plain", title: `${keyspace} has a warning`, detail, link: page };
     if (full) {
       const detail = "It refuses writes. Delete data, or raise the quota with raft-kv-client keyspace quota.";
       yield { tone: "warn", title: `${keyspace} is over its byte quota`, detail, link: link(["keyspaces"]) };

@@ -49,6 +49,9 @@ export const isAdmin = (): boolean => me()?.admin ?? false;
 export const isAdminOf = (keyspace: string): boolean =>
   isAdmin() || (member(me()?.keyspaces, keyspace)?.admin ?? false);
 
+export const mayReadHistory = (keyspace: string): boolean =>
+  (me()?.backup ?? false) || (member(me()?.keyspaces, keyspace)?.backup ?? false);
+
 /** The prefixes of the keys that the user may read or write. */
 export function prefixes(keyspace: string, role: "read" | "write"): string[] {
   return isAdmin() ? [""] : (member(me()?.keyspaces, keyspace)?.[role] ?? []);

@@ -25,6 +25,7 @@ import { Locks } from "./locks";
 import { Objects } from "./objects";
 import { Outbox } from "./outbox";
 import { Queue, Queues } from "./queues";
+import { RestoreNotice } from "./restored";
 import { RunDetails } from "./run";
 import { Workflows } from "./workflows";
 
@@ -61,8 +62,10 @@ export function KeyspacePage({ name, at, view }: { name: string; at: Route; view
   const contents = useLoad(`${name} ${known?.plugin.sha256} ${known?.state}`, (signal) =>
     contentsOf(name, known?.plugin.name, signal),
   );
+  const history = <a href={link(["keyspaces", name, "history"])}>History</a>;
   return (
-    <Page title={name} above={["Keyspaces", link(["keyspaces"])]} about={about}>
+    <Page title={name} above={["Keyspaces", link(["keyspaces"])]} about={about} actions={history}>
+      <RestoreNotice of={known} />
       {known?.state === "creating" ? (
         <Empty title="This keyspace is being created">It opens here when its shards serve.</Empty>
       ) : prefixes(name, "read").length ? (

@@ -16,15 +16,19 @@ import { OperationDialog } from "../../ui/operation";
 import { Badge, Button, Card, Meter, NeedsRole, Page } from "../../ui/parts";
 import { type Column, Table } from "../../ui/table";
 import { Text } from "../../ui/text";
+import { isBeingRestored } from "./restored";
 
 const ABOUT = "Each keyspace has its own keys, shards and plugin.";
 
 const nameLink = (name: string) => <a href={link(["keyspaces", name])}>{name}</a>;
 
-function State({ of: { state, full, unowned_slots }, shards }: { of: Keyspace; shards: Shard[] }) {
+function State({ of, shards }: { of: Keyspace; shards: Shard[] }) {
+  const { state, full, paused, unowned_slots } = of;
   const outage = state === "serving" ? outageOf(shards, unowned_slots.length > 0) : undefined;
-  const tone = outage ? "bad" : full ? "warn" : state === "serving" ? "good" : "info";
-  return <Badge tone={tone}>{`${outage ?? state}${full ? ", full" : ""}`}</Badge>;
+  const closure = isBeingRestored(of) ? "being restored" : undefined;
+  const tone = outage || closure ? "bad" : full || paused ? "warn" : state === "serving" ? "good" : "info";
+  const words = [outage ?? closure ?? state, full && "full", paused && "paused"];
+  return <Badge tone={tone}>{words.filter(Boolean).join(", ")}</Badge>;
 }
 
 export function Keyspaces({ me, view }: { me: Whoami; view?: View }) {
