@@ -27,6 +27,7 @@ enum State {
     Cut,
     Flapping { since: Instant, phase: Duration },
     Lossy,
+    Slow(Duration),
     StallsAbove(usize),
     Brief { life: Duration, bytes_per_second: u32 },
 }
@@ -34,7 +35,7 @@ enum State {
 impl State {
     fn holds_back(self, bytes: usize) -> bool {
         match self {
-            Self::Whole | Self::Lossy | Self::Brief { .. } => false,
+            Self::Whole | Self::Lossy | Self::Slow(_) | Self::Brief { .. } => false,
             Self::StallsAbove(most) => bytes > most,
             Self::Cut => true,
             Self::Flapping { since, phase } => {
@@ -98,6 +99,11 @@ impl Proxy {
         self.set(State::Lossy);
     }
 
+    /// Delays all data by `delay` in each direction, and by up to twice that if it follows other data closely.
+    pub fn slow(&self, delay: Duration) {
+        self.set(State::Slow(delay));
+    }
+
     /// Acts as TCP does on a path with a wrong MTU: a direction of a connection stalls at its first larger packet.
     pub fn stall_above(&self, bytes: usize) {
         self.set(State::StallsAbove(bytes));
@@ -142,8 +148,12 @@ impl Shared {
             state =
                 self.changed.wait_timeout(state, POLL).unwrap_or_else(PoisonError::into_inner).0;
         }
-        let is_lossy = matches!(*state, State::Lossy);
+        let link = *state;
         drop(state);
+        if let State::Slow(delay) = link {
+            thread::sleep(delay);
+        }
+        let is_lossy = matches!(link, State::Lossy);
         let mut waits = RESENT_AFTER_MS.into_iter();
         while is_lossy && rand::random_bool(LOSS) {
             thread::sleep(Duration::from_millis(waits.next().ok_or(ErrorKind::TimedOut)?));

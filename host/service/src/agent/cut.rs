@@ -8,6 +8,7 @@ mod trails;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::{Arc, Weak},
     time::{Duration, Instant},
 };
@@ -61,6 +62,11 @@ impl Cuts {
         slot: u32,
     ) -> Option<(ShardReader, Weak<()>)> {
         self.pins.find(cut, keyspace, slot)
+    }
+
+    /// The last pause here for a routine mark of a keyspace, whichever node took that.
+    pub(crate) fn last_routine_pause(&self, keyspace: KeyspaceId) -> Option<Range<Instant>> {
+        self.pauses.last_routine(keyspace.0)
     }
 
     /// Gives the coordinator's replicas more time than the others to reach a cut, because its client may reach

@@ -1,10 +1,11 @@
 //! Going back to a moment: by a time, and by the command that a deploy or a deletion prints.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
+use futures::future::join_all;
 use raft_kv_backup::{Moment, Options};
 use raft_kv_client::{Before, RaftKVClient};
-use raft_kv_tests::{NodeOptions, eventually, wait_for};
+use raft_kv_tests::{ClusterOptions, NodeOptions, eventually, wait_for};
 
 use super::{backup_before, has_point, mark, open_shop, run, word_after};
 use crate::support::{Data, OVER_WITHIN, SLOTS, three_nodes};
@@ -43,6 +44,33 @@ async fn a_write_gets_a_moment_unasked_and_a_time_without_one_is_refused() {
     }
     assert!(run(&node, "backup create ~/part --before now", 2).contains("add --keyspace default"));
     assert!(run(&node, "status", 0).contains("history reaches back to"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_busy_keyspace_gets_a_moment_unasked_over_slow_links() {
+    let cluster = ClusterOptions::new().node(NodeOptions::new().shards(2)).proxies().start();
+    cluster.stop_balancer();
+    let client = cluster.client().await;
+    mark(&client).await;
+    for (one, other) in [(0, 1), (0, 2), (1, 2)] {
+        for link in cluster.link(one, other) {
+            link.slow(Duration::from_millis(15));
+        }
+    }
+    // A keyspace that nobody writes to stands still without a pause.
+    let write = async |number: u32| {
+        for value in 0..u64::MAX {
+            client.put(format!("key{number}"), value.to_string()).await.unwrap();
+        }
+    };
+    let before = newest_moment(&client).await;
+    let later = eventually("a later moment", OVER_WITHIN, async || {
+        (newest_moment(&client).await > before).then_some(())
+    });
+    tokio::select! {
+        _ = join_all((0..16).map(write)) => unreachable!("the writers do not end"),
+        () = later => {}
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,6 +3,9 @@
 //! A keyspace is marked some seconds after its first change, and after each new point of this node, so that an idle
 //! keyspace's last mark does not expire. A node that leads a changed shard is due first, and its mark ends the other
 //! nodes' wait. An idle node sends nothing.
+//!
+//! A mark of several shards pauses writes. The keyspace's last pause sets the rest after it and the limit of the next
+//! one. All its nodes have seen that pause, so they share the rest.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,14 +19,17 @@ use raft_kv_proto::v1::{CutOrder, cut_order::Purpose};
 use raft_kv_storage::{HistoryLack, count};
 use tokio::{sync::Semaphore, task::JoinSet};
 
-use super::HistoryFront;
+use super::{ASKED_PAUSE_MS, HistoryFront};
 use crate::{KeyspaceId, ShardRoute, metrics::HistoryFigures, view::keyspace_name};
 
 const BEAT: Duration = Duration::from_secs(1);
 /// The time from a change to its mark, at a node that leads the shard and at the others.
 const LEADERS_WAIT: Duration = Duration::from_secs(4);
 const FOLLOWERS_WAIT: Duration = Duration::from_secs(6);
-const PAUSE_MS: u32 = 100;
+/// A pause may take this long, or [`PAUSE_TIMES`] as long as the last one, up to that of a mark that is asked for.
+const LEAST_PAUSE_LIMIT_MS: u32 = 100;
+/// One pause that ran out allows the longest, so the second attempt succeeds before the keyspace has a gap.
+const PAUSE_TIMES: u32 = ASKED_PAUSE_MS / LEAST_PAUSE_LIMIT_MS;
 /// The next attempt waits this many times as long as writes were paused.
 const REST_TIMES: u32 = 20;
 const LONGEST_BACKOFF: Duration = Duration::from_secs(30);
@@ -48,7 +54,7 @@ struct Here {
     whole: Option<Arc<ShardRoute>>,
 }
 
-/// A keyspace that needs a mark, or rests after one.
+/// A keyspace that needs a mark.
 struct Plan {
     since: Instant,
     not_before: Instant,
@@ -64,32 +70,33 @@ impl Plan {
         Plan { since: now, not_before: now, is_running: false, failures: 0, failure }
     }
 
-    fn end(&mut self, Ended { paused, failure }: Ended) {
+    fn end(&mut self, failure: Option<String>) {
         let (now, failures) = (Instant::now(), self.failures);
         let backoff = (BEAT * ((1 << failures.min(5)) - 1)).min(LONGEST_BACKOFF);
         *self = match failure {
-            None => Plan { not_before: now + paused * REST_TIMES, ..Plan::new(now) },
+            None => Plan::new(now),
             Some(failure) => Plan {
                 since: self.since,
-                not_before: now + backoff.max(paused * REST_TIMES),
+                not_before: now + backoff,
                 is_running: false,
                 failures: failures.saturating_add(1),
                 failure,
             },
         };
     }
-}
 
-/// The outcome of an attempt.
-struct Ended {
-    paused: Duration,
-    failure: Option<String>,
+    /// The longest pause of the next attempt. A failure may have come before any pause, from slow transactions.
+    fn pause_limit_ms(&self, last_pause: Duration) -> u32 {
+        let limit = if self.failures > 0 { Duration::MAX } else { last_pause * PAUSE_TIMES };
+        limit.as_millis().clamp(LEAST_PAUSE_LIMIT_MS.into(), ASKED_PAUSE_MS.into()) as u32
+    }
 }
 
 struct Marker {
     front: Arc<HistoryFront>,
     plans: BTreeMap<KeyspaceId, Plan>,
-    attempts: JoinSet<(KeyspaceId, Ended)>,
+    /// Each ends with the cause of its failure, if any.
+    attempts: JoinSet<(KeyspaceId, Option<String>)>,
     cuts: Arc<Semaphore>,
     threads: Arc<Semaphore>,
     /// The point, the journal's end and the version of the routing table at the last look.
@@ -152,16 +159,19 @@ impl HistoryFront {
         format!("keyspace {name} for {} min: {cause}", age.as_secs() / 60)
     }
 
-    async fn mark_together(&self, keyspaces: BTreeSet<KeyspaceId>, cuts: Arc<Semaphore>) -> Ended {
+    /// Returns the cause of a failure.
+    async fn mark_together(
+        &self,
+        keyspaces: BTreeSet<KeyspaceId>,
+        max_pause_ms: u32,
+        cuts: Arc<Semaphore>,
+    ) -> Option<String> {
         let _turn = cuts.acquire().await;
         let purpose = Purpose::RoutineMark.into();
-        let terms = CutOrder { purpose, max_pause_ms: PAUSE_MS, ..CutOrder::default() };
+        let terms = CutOrder { purpose, max_pause_ms, ..CutOrder::default() };
         match self.backups.take_mark(&keyspaces, terms).await {
-            Ok(taken) => Ended {
-                paused: Duration::from_micros(taken.paused_micros),
-                failure: (taken.moment_unix_ms == 0).then_some(taken.failure),
-            },
-            Err(error) => Ended { paused: Duration::ZERO, failure: Some(error.to_string()) },
+            Ok(taken) => (taken.moment_unix_ms == 0).then_some(taken.failure),
+            Err(error) => Some(error.to_string()),
         }
     }
 }
@@ -170,9 +180,9 @@ impl Marker {
     fn step(&mut self) {
         while let Some(ended) = self.attempts.try_join_next() {
             // The supervisor starts the loop again, without the plan that would run for ever.
-            let (keyspace, ended) = ended.expect("an attempt at a mark has panicked");
+            let (keyspace, failure) = ended.expect("an attempt at a mark has panicked");
             if let Some(plan) = self.plans.get_mut(&keyspace) {
-                plan.end(ended);
+                plan.end(failure);
             }
         }
         let front = Arc::clone(&self.front);
@@ -235,12 +245,20 @@ impl Marker {
                 && !begun.contains(&keyspace)
                 && self.attempts.len() < MOST_ATTEMPTS
             {
+                let last = front.cuts.last_routine_pause(keyspace);
+                let paused = last.as_ref().map_or(Duration::ZERO, |last| last.end - last.start);
+                // The leaders are first after a rest too.
+                let rest = paused * REST_TIMES + (wait - LEADERS_WAIT);
+                if last.is_some_and(|last| now < last.end + rest) {
+                    continue;
+                }
                 plan.is_running = true;
+                let max_pause_ms = plan.pause_limit_ms(paused);
                 // One keyspace that cannot be marked must not keep those that are joined with it from marks.
                 let joined = (plan.failures == 0).then(|| front.joined_with(keyspace)).flatten();
                 let joined = joined.unwrap_or_else(|| BTreeSet::from([keyspace]));
                 begun.extend(joined.iter().copied());
-                self.begin(keyspace, joined, here.whole);
+                self.begin(keyspace, joined, here.whole, max_pause_ms);
             }
         }
     }
@@ -250,18 +268,33 @@ impl Marker {
         keyspace: KeyspaceId,
         joined: BTreeSet<KeyspaceId>,
         whole: Option<Arc<ShardRoute>>,
+        max_pause_ms: u32,
     ) {
         let (front, cuts) = (Arc::clone(&self.front), Arc::clone(&self.cuts));
         let threads = Arc::clone(&self.threads);
         let attempt = async move {
             match whole.filter(|_| joined.len() == 1) {
-                Some(route) => {
-                    let failure = Arc::clone(&front.cuts).mark_alone(route, threads).await.err();
-                    Ended { paused: Duration::ZERO, failure }
-                }
-                None => front.mark_together(joined, cuts).await,
+                Some(route) => Arc::clone(&front.cuts).mark_alone(route, threads).await.err(),
+                None => front.mark_together(joined, max_pause_ms, cuts).await,
             }
         };
-        self.attempts.spawn(attempt.map(move |ended| (keyspace, ended)));
+        self.attempts.spawn(attempt.map(move |failure| (keyspace, failure)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limit_of_a_pause_grows_after_a_failure_and_shrinks_with_the_pauses() {
+        let mut plan = Plan::new(Instant::now());
+        let limits = |plan: &Plan| {
+            [0, 20, 40, 100, 500].map(|ms| plan.pause_limit_ms(Duration::from_millis(ms)))
+        };
+        plan.end(Some("a shard did not stand still".to_owned()));
+        assert_eq!(limits(&plan), [500; 5]);
+        plan.end(None);
+        assert_eq!(limits(&plan), [100, 100, 200, 500, 500]);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    ops::Range,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -15,10 +16,12 @@ use super::Claim;
 /// A keyspace's writes wait at most this long in any [`WINDOW`].
 pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 const WINDOW: Duration = Duration::from_secs(10);
+/// A routine pause is remembered until after the longest rest that follows it.
+const ROUTINE_WINDOW: Duration = Duration::from_secs(15);
 /// A pause counts as at least this long, which bounds their number.
 const LEAST_CHARGE: Duration = Duration::from_millis(5);
 
-/// The pauses that are under way, or ended within the window.
+/// The pauses that are under way, or ended within their window.
 #[derive(Default)]
 pub(super) struct Pauses(Mutex<Vec<Pause>>);
 
@@ -30,6 +33,12 @@ struct Pause {
     hold: Option<ProposalHold>,
 }
 
+impl Pause {
+    fn is_recent(&self, now: Instant) -> bool {
+        self.end + (if self.claim.is_routine { ROUTINE_WINDOW } else { WINDOW }) > now
+    }
+}
+
 impl Pauses {
     /// Begins a pause of at most `wanted`, or says why not.
     pub(super) fn begin(
@@ -39,7 +48,7 @@ impl Pauses {
         hold: impl FnOnce() -> ProposalHold,
     ) -> Result<(), String> {
         let (mut all, begun, cut) = (self.0.lock(), Instant::now(), claim.cut);
-        all.retain(|pause| pause.end + WINDOW > begun);
+        all.retain(|pause| pause.is_recent(begun));
         let left = budget_left(&all, &claim);
         if left < LEAST_CHARGE {
             return Err("backups have used up the pause that a keyspace allows in 10 s".to_owned());
@@ -56,9 +65,17 @@ impl Pauses {
 
     /// Whether a pause could begin now.
     pub(super) fn has_budget(&self, claim: &Claim) -> bool {
-        let mut all = self.0.lock();
-        all.retain(|pause| pause.end.elapsed() < WINDOW);
+        let (mut all, now) = (self.0.lock(), Instant::now());
+        all.retain(|pause| pause.is_recent(now));
         budget_left(&all, claim) >= LEAST_CHARGE
+    }
+
+    /// The last pause for a routine mark of a keyspace. One that is under way has its latest end.
+    pub(super) fn last_routine(&self, keyspace: u64) -> Option<Range<Instant>> {
+        let all = self.0.lock();
+        let mut routine = all.iter().filter(|pause| pause.claim.is_routine);
+        let last = routine.rfind(|pause| pause.claim.keyspaces.contains(&keyspace))?;
+        Some(last.begun..last.end)
     }
 
     /// The time until a cut's pause ends by itself.
