@@ -97,6 +97,22 @@ pub(crate) struct Origin {
     pub(crate) first_slot: u32,
 }
 
+impl Origin {
+    /// The token for the events after some ranges of slots, each with its shard's last shown index.
+    pub(crate) fn token(self, cluster_id: &str, ranges: BTreeMap<[u32; 2], u64>) -> String {
+        let numbers = |([start, end], index): ([u32; 2], u64)| {
+            [u64::from(end.saturating_sub(start)), index.saturating_add(1), 0]
+        };
+        let token = ResumeToken {
+            cluster: ResumeToken::cluster_of(cluster_id),
+            keyspace: self.keyspace_id,
+            first_slot: self.first_slot,
+            parts: ranges.into_iter().flat_map(numbers).collect(),
+        };
+        BASE64_URL_SAFE_NO_PAD.encode(token.to_bytes())
+    }
+}
+
 /// A keyspace's name and quotas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -285,18 +301,10 @@ impl Manifest {
         let origin = self.origin.filter(|_| self.event_mode() != Some(EventMode::Off))?;
         let mut ranges = BTreeMap::new();
         for part in &self.parts {
-            let next = part.index_base.saturating_add(part.applied_index).saturating_add(1);
-            for &[start, end] in &part.slots {
-                ranges.insert(start, [u64::from(end.saturating_sub(start)), next, 0]);
-            }
+            let index = part.index_base.saturating_add(part.applied_index);
+            ranges.extend(part.slots.iter().map(|range| (*range, index)));
         }
-        let token = ResumeToken {
-            cluster: ResumeToken::cluster_of(&self.cluster_id),
-            keyspace: origin.keyspace_id,
-            first_slot: origin.first_slot,
-            parts: ranges.into_values().flatten().collect(),
-        };
-        Some(BASE64_URL_SAFE_NO_PAD.encode(token.to_bytes()))
+        Some(origin.token(&self.cluster_id, ranges))
     }
 
     pub(crate) fn event_mode(&self) -> Option<EventMode> {

@@ -5,7 +5,7 @@ mod lease;
 use std::{collections::BTreeMap, mem, path::Path, sync::Arc, vec};
 
 use bytes::Bytes;
-use raft_kv_client::{Before, OpenMomentResponse, RaftKVClient};
+use raft_kv_client::{Before, EventMode, OpenMomentResponse, RaftKVClient};
 use raft_kv_proto::{
     rows::{Digest, MAIL_MARK, rows_of},
     v1::ShardContent,
@@ -17,12 +17,12 @@ use crate::{
     cut::Source,
     error::{Error, Result},
     folder::Folder,
-    manifest::Manifest,
+    manifest::{Manifest, Origin},
     options::Options,
     patience::Patience,
     scope::Scope,
     visit::Visit,
-    walk::{Walk, digests_on},
+    walk::{Walk, digests_on, survey_on},
 };
 
 /// An open moment of a keyspace's history. It stays the same while nodes fail and shards change.
@@ -108,6 +108,23 @@ impl<'a> Moment<'a> {
     /// The digests of the slots that have rows, messages included. The nodes read all rows for them, and send none.
     pub async fn digests(&self) -> Result<BTreeMap<u32, Digest>> {
         digests_on(&self.lease.reader, self.walk(), self.options).await
+    }
+
+    /// The token from which a watch of its keyspace gets exactly the later events. None if the keyspace kept no events.
+    pub async fn resume_token(&self) -> Result<Option<String>> {
+        let info = self.info();
+        if info.events.parse().is_ok_and(|mode: EventMode| mode == EventMode::Off) {
+            return Ok(None);
+        }
+        let scope = Scope::of_moment(&self.lease, self.options).await?;
+        let (mut ranges, mut first_slot) = (BTreeMap::new(), 0);
+        for shard in survey_on(&self.lease.reader, self.walk(), self.options).await? {
+            let index = shard.index_base.saturating_add(shard.applied_index);
+            ranges.extend(shard.slots.iter().map(|range| ([range.start, range.end], index)));
+            first_slot = shard.first_slot;
+        }
+        let origin = Origin { keyspace_id: info.keyspace_id, first_slot };
+        Ok(Some(origin.token(&scope.cluster.cluster_id, ranges)))
     }
 
     /// The plugin's rows in some slots: shard by shard, and in a shard in the order of their slots and keys.

@@ -150,8 +150,16 @@ pub(crate) async fn survey(
     slots: u32,
     options: &Options,
 ) -> Result<Vec<ShardPosition>> {
-    let (mut walk, mut shards) = (Walk::new(slots), Vec::new());
-    let mut patience = Patience::new(options);
+    survey_on(admin, Walk::new(slots), options).await
+}
+
+/// [`survey`] of the slots of a walk.
+pub(crate) async fn survey_on(
+    admin: &Admin,
+    mut walk: Walk<'_>,
+    options: &Options,
+) -> Result<Vec<ShardPosition>> {
+    let (mut shards, mut patience) = (Vec::new(), Patience::new(options));
     while let Some(slot) = walk.next_slot() {
         match walk.look(admin, slot).await {
             Ok(Visit { position, slots, .. }) => {

@@ -164,6 +164,25 @@ fn a_backups_token_gives_the_events_after_it_also_across_a_restart() {
     assert_eq!(seen, Vec::from_iter((0..8).map(|number| format!("put\tk{number}\tnew"))));
 }
 
+#[test]
+fn the_token_of_an_export_of_a_moment_gives_the_events_after_that() {
+    let node = options().start();
+    run(&node, "keyspace create shop --shards 2");
+    let in_shop = |line: &str| run(&node, &format!("--keyspace shop {line}"));
+    let put_all = |value: &str| (0..8).for_each(|n| drop(in_shop(&format!("put k{n} {value}"))));
+    put_all("old");
+    let moment = in_shop("history mark");
+    put_all("new");
+    let line = format!("--keyspace shop export k --before {}", moment.trim());
+    let exported = cli::run(&node.endpoint(), line.split(' '));
+    assert_eq!(exported.text().matches(r#""value":"old""#).count(), 8, "{exported:?}");
+    let token = exported.stderr.split_once("--resume ").unwrap().1.lines().next().unwrap();
+    let seen = in_shop(&format!("watch k --prefix --count 8 --resume {token}"));
+    let mut seen = Vec::from_iter(seen.lines());
+    seen.sort_unstable();
+    assert_eq!(seen, Vec::from_iter((0..8).map(|number| format!("put\tk{number}\tnew"))));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn without_history_a_token_holds_through_any_node_until_every_replica_has_restarted() {
     let mut cluster = ClusterOptions::new().node(without_history()).start();

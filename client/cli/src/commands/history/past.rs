@@ -55,7 +55,7 @@ pub(super) async fn read_rows(
     Ok(())
 }
 
-/// Prints the lines that `export` would have printed at the moment.
+/// Prints the lines that `export` would have printed at the moment, and notes the token for the later events.
 pub async fn export_before(
     client: &RaftKVClient,
     printer: &mut Printer,
@@ -64,9 +64,13 @@ pub async fn export_before(
 ) -> Result {
     let moment = open(client, before, options).await?;
     let (unix_ms, read) = (moment.info().unix_ms, live_rows(printer, &moment, prefix).await);
+    let token = if read.is_ok() { moment.resume_token().await } else { Ok(None) };
     moment.close().await;
-    let (mut rows, mut export) = (read?, ExportLines::default());
+    let (mut rows, token, mut export) = (read?, token?, ExportLines::default());
     printer.note(&format!("exporting the state at {}", rfc3339_millis(unix_ms)));
+    if let Some(token) = token {
+        printer.note(&format!("a watch continues from there with --resume {token}"));
+    }
     let mut lines = Vec::new();
     while let Some((key, row)) = rows.pop()? {
         let live = live_value(&row, unix_ms)?.expect("only live values are sorted");
