@@ -2,7 +2,7 @@
 
 use raft_kv_client::{Before, Error, NewKeyspace, RaftKVClient};
 use raft_kv_sdk::storage::KeyBytes;
-use raft_kv_tests::{Node, NodeOptions};
+use raft_kv_tests::{Node, NodeOptions, docs::bash};
 use tokio::time::timeout;
 
 use super::{mark, run, word_after};
@@ -218,4 +218,23 @@ async fn an_object_that_cannot_go_back_whole_is_refused() {
     let error = client.objects().restore("{s}a", &foreign).await.unwrap_err();
     assert!(matches!(error, Error::Conflict { .. }), "{error}");
     assert_eq!(get(&client, "{s}a").await, fields(2));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_changed_objects_go_back_through_xargs() {
+    let (node, client) = start().await;
+    let keys = ["-dash", "it's two words"];
+    for key in keys {
+        set(&client, key, 1).await;
+    }
+    let good = time(&node);
+    for key in keys {
+        set(&client, key, 666).await;
+    }
+    let pipe = r#"raft-kv-client history changes --after "$t" | xargs -r raft-kv-client object restore --before "$t" --"#;
+    let ran = bash(node.address()).env("t", good).args(["-c", pipe]).output().unwrap();
+    assert!(ran.status.success(), "{ran:?}");
+    for key in keys {
+        assert_eq!(get(&client, key).await, fields(1), "{key}: {ran:?}");
+    }
 }
