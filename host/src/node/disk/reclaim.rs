@@ -61,7 +61,7 @@ struct Reclaimer {
     garbage_bytes: u64,
     paused_until: Instant,
     next_purge: Instant,
-    /// The logs may hold swept values. That is so at a start too: a restart ends a trim.
+    /// The logs may hold swept or scrubbed values. That is so at a start too: a restart ends a trim.
     is_trim_due: bool,
     trimmed: Option<Instant>,
     /// The last due sweep lacked working space. Suppresses repeated warnings.
@@ -111,6 +111,7 @@ impl Reclaimer {
         if self.watched.storage.history().scrub_due().is_some() && !is_full {
             let watched = &self.watched;
             watched.storage.scrub(&mut self.scrub, &|bytes| room_beyond(watched, bytes));
+            self.is_trim_due |= watched.storage.history().scrub_due().is_none();
         } else if self.needs_collector() {
             self.collector.step(&self.watched, is_full);
         }
