@@ -1,7 +1,8 @@
 //! Lasting faults that are drawn from a seed: a resource of node1, how it fails, and when.
 //!
 //! *Invariant:* [`SETTLED_AFTER`] a fault began, each request through a ready node succeeds without a retry, the other
-//! two nodes are ready, `status` names node1, and the leaders stay.
+//! two nodes are ready, `status` names node1, and the leaders stay. A slow disk can make a start take longer than
+//! that, and a node has to run before its disk is judged. So the time for `status` then counts from the end of the start.
 
 use std::{
     io,
@@ -139,6 +140,14 @@ pub async fn check(fault: Fault) {
         scope.spawn(move || fault.last(cluster_in_use, &ended));
         let callers =
             NODES.map(|place| scope.spawn(move || call(cluster_in_use, place, settled, is_over)));
+        if matches!(fault.resource, Resource::Disk(_, delay) if delay < Duration::MAX) {
+            let answer = || ask(cluster_in_use, VICTIM, ["GET", "/readyz"], "").ok();
+            // A panic here would leave the callers running.
+            let deadline = Instant::now() + 4 * SETTLED_AFTER;
+            while answer().is_none() && Instant::now() < deadline {
+                thread::sleep(PAUSE);
+            }
+        }
         thread::sleep(SETTLED_AFTER);
         let mut failures =
             Vec::from_iter(watch_status(cluster_in_use).err().map(|it| it.to_string()));
