@@ -36,7 +36,7 @@ thread_local! {
     static KEPT: RefCell<Option<Vec<Share>>> = const { RefCell::new(None) };
 }
 
-/// The answers that a node holds. The second field counts the shares of [one answer](Answers::for_one_answer).
+/// The answers that a node holds. The second field counts the shares of one answer; see `for_one_answer`.
 #[derive(Clone)]
 pub struct Answers(Arc<Inner>, Option<Arc<AtomicUsize>>);
 
