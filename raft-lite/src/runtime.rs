@@ -407,6 +407,11 @@ impl MultiRaft {
         Usage::sum(&self.usages)
     }
 
+    /// The bytes of the proposals that were accepted and are not answered yet.
+    pub fn proposed_bytes(&self) -> usize {
+        self.budget.fill().used
+    }
+
     /// All groups that have a replica on this node.
     pub fn groups(&self) -> Vec<GroupId> {
         self.registry.groups()

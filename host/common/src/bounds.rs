@@ -43,6 +43,8 @@ pub enum Bound {
     MaxPausedPipelines,
     /// Bytes of requests in progress.
     NodeRequestBytes,
+    /// The process's real memory, beyond which large work is refused.
+    NodeMemoryBytes,
     /// Modules that wait to be compiled.
     Uploads,
     /// The time that one query spends in scans.
@@ -88,7 +90,7 @@ pub enum Bound {
 }
 
 impl Bound {
-    pub const ALL: [Bound; 37] = [
+    pub const ALL: [Bound; 38] = [
         Bound::AnswerBytes,
         Bound::RequestBytes,
         Bound::EntryOutput,
@@ -105,6 +107,7 @@ impl Bound {
         Bound::MaxIncomingBytes,
         Bound::MaxPausedPipelines,
         Bound::NodeRequestBytes,
+        Bound::NodeMemoryBytes,
         Bound::Uploads,
         Bound::ScanTime,
         Bound::LongReads,
@@ -147,6 +150,7 @@ impl Bound {
             Bound::MaxIncomingBytes => "max-incoming-bytes",
             Bound::MaxPausedPipelines => "max-paused-pipelines",
             Bound::NodeRequestBytes => "node-request-bytes",
+            Bound::NodeMemoryBytes => "node-memory-bytes",
             Bound::Uploads => "uploads",
             Bound::ScanTime => "scan-time-ms",
             Bound::LongReads => "long-reads",

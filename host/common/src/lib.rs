@@ -11,6 +11,7 @@ pub mod clock;
 pub mod failpoint;
 pub mod files;
 pub mod folders;
+pub mod memory;
 pub mod refusals;
 pub mod spare;
 pub mod trace;

@@ -18,7 +18,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use raft_kv_common::bounds::Bound;
+use raft_kv_common::{bounds::Bound, memory};
 use raft_kv_sandbox::MAX_OUTPUT_BYTES;
 use raft_lite::{Budget, Tenant};
 use tokio::{
@@ -227,6 +227,18 @@ async fn run_in_place<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ServiceError> {
     run_holding(place_among(places, tenant)?, work).await
+}
+
+/// Reserves memory for requests, which may have to wait for a leader.
+pub(super) fn room_for(
+    bytes: usize,
+    room: &Arc<Budget>,
+    tenant: Tenant,
+) -> Result<raft_lite::Permit, ServiceError> {
+    if memory::lacks_room(bytes, room.fill().used) {
+        return Err(ServiceError::of_bound(Bound::NodeMemoryBytes));
+    }
+    room.take_for(tenant, bytes).ok_or_else(|| ServiceError::of_bound(Bound::NodeRequestBytes))
 }
 
 fn place_among(places: &Arc<Budget>, tenant: Tenant) -> Result<raft_lite::Permit, ServiceError> {

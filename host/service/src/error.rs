@@ -268,6 +268,7 @@ impl ServiceError {
             Bound::MaxIncomingBytes => "too much is on its way in",
             Bound::MaxPausedPipelines => "too many pipelines are paused",
             Bound::NodeRequestBytes => "the requests under way are too long",
+            Bound::NodeMemoryBytes => "there is too little memory for more large requests",
             Bound::Uploads => "too many modules wait to be compiled",
             Bound::ScanTime => "the scans of a query take too long",
             Bound::LongReads => "there are too many long reads at once",

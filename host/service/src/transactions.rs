@@ -23,7 +23,6 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
-use raft_kv_common::bounds::Bound;
 use raft_kv_engine::{Machine, is_shipped_kv};
 use raft_kv_sandbox::without_visitor;
 use raft_kv_storage::Slot;
@@ -37,7 +36,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{
     Admission, CallOptions, KeyspaceId, KeyspaceRoute, LocalNode, MetaWatch, RequestKind,
     RequestTerms, Routing, ServiceError, WriteOptions,
-    admission::Counting,
+    admission::{Counting, room_for},
     gate::Gate,
     handles::Handles,
     out_of_fuel::FuelAdviser,
@@ -241,8 +240,7 @@ impl Transactions {
         let mut admitted = self.admit_transaction(calls, options).inspect_err(|refusal| {
             _ = self.admission.admitted::<()>(Err(refusal.error.clone()));
         })?;
-        let room = self.admission.request_room.take_for(Tenant(options.call.keyspace.0), bytes);
-        let _room = room.ok_or_else(|| ServiceError::of_bound(Bound::NodeRequestBytes))?;
+        let _room = room_for(bytes, &self.admission.request_room, Tenant(options.call.keyspace.0))?;
         let (home, runs) = (Arc::clone(&admitted.home), [(admitted.operation, 1)]);
         let counting = Counting::start(&self.admission, &home, &runs);
         let mut answer = match self.decision_without_user(options, &admitted).await {

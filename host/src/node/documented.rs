@@ -75,6 +75,7 @@ fn defaults() -> BTreeMap<&'static str, String> {
         ("request-timeout-ms", count(limits.timeout.as_millis() as u64)),
         ("answer-bytes", bytes(limits.answer_bytes as u64)),
         ("node-request-bytes", bytes(limits.node_request_bytes as u64)),
+        ("node-memory-bytes", "by machine".to_owned()),
         ("scan-pairs", count(limits.scan_pairs)),
         ("scan-time-ms", count(limits.scan_time.as_millis() as u64)),
         ("long-reads", count(limits.long_reads as u64)),

@@ -1,7 +1,8 @@
 //! The cores and the memory that the process may use, and the defaults that follow from them.
 //!
-//! Every default that bounds memory is derived here, so that their sum fits a machine of 1 GiB or more. The limits
-//! of a single request are the same on all machines, since nodes and clients have to agree on them.
+//! Every default that bounds memory is derived here, so that their sum fits a machine of 1 GiB or more;
+//! [`raft_kv_common::memory`] covers what they do not count. The limits of a single request are the same on all
+//! machines, since nodes and clients have to agree on them.
 
 use std::{fs, path::Path, thread};
 
@@ -15,6 +16,8 @@ use super::ServerLimits;
 const MIB: u64 = 1 << 20;
 /// With this much memory no bound is lowered. A machine of 8 GiB has it, whatever its kernel keeps.
 const AMPLE_MEMORY_BYTES: u64 = 7 * 1024 * MIB;
+/// With less memory the database leaves more of it to large requests. A machine of 2 GiB has this much.
+const MODEST_MEMORY_BYTES: u64 = 1792 * MIB;
 /// No bound is lower than this, which has room for the largest value.
 const LEAST_BYTES: u64 = 16 * MIB;
 /// The least number of paused pipelines.
@@ -104,9 +107,14 @@ impl Resources {
     /// The defaults of the database, from those that its disk allows. The system's page cache has the rest of
     /// the memory, and holds the files compressed.
     pub fn storage(self, of_disk: StorageOptions) -> StorageOptions {
-        let cache = self.part(8).clamp(16 * MIB, 256 * MIB).max(self.part(64));
+        let (cache, burst_bytes) = match self.memory_bytes < MODEST_MEMORY_BYTES {
+            true => (self.part(16), self.part(64) as usize),
+            false => (self.part(8), of_disk.burst_bytes),
+        };
+        let cache = cache.clamp(16 * MIB, 256 * MIB).max(self.part(64));
         StorageOptions {
             memtable_bytes: of_disk.memtable_bytes.min(self.part(128).max(4 * MIB) as usize),
+            burst_bytes,
             block_cache_bytes: cache as usize,
             background_jobs: (self.cores / 2).clamp(2, 16).min(of_disk.background_jobs),
             ..of_disk
@@ -202,7 +210,8 @@ mod tests {
     fn threads_follow_the_cores_and_caches_the_memory() {
         // Cores and MiB; workers, appliers and jobs; MiB of memtables, block cache and log cache.
         for (cores, memory, threads, caches) in [
-            (1, 256, (1, 1, 2), (4, 32, 16)),
+            (1, 256, (1, 1, 2), (4, 16, 16)),
+            (2, 1024, (1, 1, 2), (8, 64, 36)),
             (2, 2048, (1, 1, 2), (16, 256, 73)),
             (8, 16_384, (1, 2, 4), (64, 256, 256)),
             (16, 65_536, (2, 4, 8), (64, 1024, 256)),

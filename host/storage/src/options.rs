@@ -11,7 +11,7 @@ const CACHE_SHARD_BYTES: usize = 16 << 20;
 /// The memtables that are flushed into one file. Smaller skip lists cost inserts fewer cache misses, and
 /// files and compactions stay as large; but a scan has to seek in each.
 const MEMTABLES_PER_FLUSH: usize = 2;
-/// Writes are slowed down once about this much waits to be flushed, but not before three flushes do.
+/// The usual [`StorageOptions::burst_bytes`].
 const BURST_BYTES: usize = 96 << 20;
 /// The least size of the level below level 0, on a disk with room for it.
 const BASE_LEVEL_BYTES: u64 = 128 << 20;
@@ -35,6 +35,9 @@ pub struct StorageOptions {
     /// searches a skip list, so large ones cost cache misses; small ones cost compactions. The write buffer
     /// takes about a sixteenth as much besides.
     pub memtable_bytes: usize,
+    /// Writes are slowed down once about this much waits to be flushed, but not before three flushes do. RocksDB
+    /// counts memtables, and each takes a whole write however large, so large values can take several times as much.
+    pub burst_bytes: usize,
     /// Size of the cache of uncompressed blocks and blobs. The cache of rows takes up to an eighth as much besides.
     pub block_cache_bytes: usize,
     /// About the most that one compaction rewrites, and so the free space that it needs. It determines
@@ -53,6 +56,7 @@ impl StorageOptions {
         StorageOptions {
             // Level 0 gets half of a compaction.
             memtable_bytes: (compaction_bytes / 2 / FILES_OF_LEVEL_0) as usize,
+            burst_bytes: BURST_BYTES,
             block_cache_bytes: 256 << 20,
             compaction_bytes,
             // Half a block: smaller values compress better together, and are read with their neighbours.
@@ -124,7 +128,7 @@ impl StorageOptions {
     }
 
     fn set_memtables(&self, options: &mut Options) {
-        let waiting_flushes = (BURST_BYTES / self.memtable_bytes.max(1)).clamp(3, 6);
+        let waiting_flushes = (self.burst_bytes / self.memtable_bytes.max(1)).clamp(3, 6);
         options.set_write_buffer_size(self.memtable_bytes / MEMTABLES_PER_FLUSH);
         options.set_min_write_buffer_number_to_merge(MEMTABLES_PER_FLUSH as i32);
         options.set_max_write_buffer_number((waiting_flushes * MEMTABLES_PER_FLUSH + 1) as i32);

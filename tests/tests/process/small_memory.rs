@@ -30,6 +30,35 @@ fn put_at_once(node: &Node, callers: usize, value: &[u8]) -> Vec<Response> {
     at_once(node, callers, ["PUT", "/kv/key"], value)
 }
 
+fn is_refused_by(answer: &Response, bound: &str) -> bool {
+    answer.status == 429 && answer.text().contains(&format!("({bound})"))
+}
+
+#[test]
+fn real_memory_refuses_what_the_other_bounds_admit_but_never_a_single_request() {
+    // The node is above its mark as soon as it holds a few values, and no other bound on bytes is reached.
+    let settings = "[server]\nmemory-bytes = \"64MiB\"\nmax-incoming-bytes = \"1GiB\"\n\
+        [limits]\nrequest-timeout-ms = 120000\nnode-request-bytes = \"1GiB\"\nanswer-bytes = \"1GiB\"\n\
+        [raft]\nproposal-bytes = \"1GiB\"\n";
+    let node = NodeOptions::new().shards(1).config(settings).start();
+    let value = vec![0xff; VALUE_BYTES];
+    let assert_some_refused = |answers: Vec<Response>| {
+        assert!(answers.iter().any(|answer| is_refused_by(answer, "node-memory-bytes")));
+        for answer in &answers {
+            assert!(matches!(answer.status, 200 | 429), "{}", answer.text());
+        }
+    };
+
+    assert_some_refused(put_at_once(&node, 40, &value));
+    for key in ["/kv/a", "/kv/b"] {
+        assert_eq!(node.http().request("PUT", key, value.as_slice()).unwrap().status, 200);
+    }
+    assert!(node.http().get("/kv/a").unwrap().body == value);
+    assert_some_refused(at_once(&node, 16, ["GET", "/kv?limit=1"], b""));
+    let page = node.http().get("/kv").unwrap();
+    assert!(page.status == 200 && page.body.len() > 2 * VALUE_BYTES, "{}", page.status);
+}
+
 #[test]
 fn the_largest_pages_of_many_scans_fit_into_one_gibibyte() {
     let settings = "[server]\nmemory-bytes = \"1GiB\"\n[limits]\nrequest-timeout-ms = 120000\n";
@@ -38,8 +67,9 @@ fn the_largest_pages_of_many_scans_fit_into_one_gibibyte() {
     assert!(puts.iter().all(|put| put.status == 200));
 
     let answers = at_once(&node, 32, ["GET", "/kv?limit=1"], b"");
-    let is_refused =
-        |answer: &Response| answer.status == 429 && answer.text().contains("answer-bytes");
+    let is_refused = |answer: &Response| {
+        is_refused_by(answer, "answer-bytes") || is_refused_by(answer, "node-memory-bytes")
+    };
     let is_whole = |answer: &Response| answer.status == 200 && answer.body.len() > 2 * VALUE_BYTES;
     assert!(answers.iter().all(|answer| is_refused(answer) || is_whole(answer)));
     assert!(is_whole(&node.http().get("/kv").unwrap()));

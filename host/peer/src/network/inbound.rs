@@ -6,9 +6,15 @@ use std::{
 };
 
 use prost::Message;
-use raft_kv_common::trace::{self, Parent};
+use raft_kv_common::{
+    bounds::Bound,
+    memory,
+    trace::{self, Parent},
+};
 use raft_kv_proto::v1::{ForwardRequest, Hello, LogMark, PeerFrame};
-use raft_lite::{GroupId, MultiRaft, NodeId, Proposal, Proposer, RaftMessage, RequestError};
+use raft_lite::{
+    Command, GroupId, MultiRaft, NodeId, Proposal, Proposer, RaftMessage, RequestError,
+};
 use tonic::Status;
 
 use super::{
@@ -130,7 +136,8 @@ impl Reader {
         self.raft.deliver(self.from, messages);
     }
 
-    /// Converts a request to a proposal. A malformed request is answered at once.
+    /// Converts a request to a proposal. A request that is malformed, or too large for the node's memory, is
+    /// answered at once.
     fn proposal(&self, request: ForwardRequest) -> Option<Proposal> {
         let ForwardRequest {
             id,
@@ -145,6 +152,11 @@ impl Reader {
         match wire::commands(commands) {
             _ if self.network.is_down() => {
                 reply.answer(Err(RequestError::NotLeader { leader: None }));
+                None
+            }
+            Some(commands) if self.lacks_memory_for(&commands) => {
+                Bound::NodeMemoryBytes.reached();
+                reply.answer(Err(RequestError::Overloaded));
                 None
             }
             Some(commands) => {
@@ -162,6 +174,11 @@ impl Reader {
                 None
             }
         }
+    }
+
+    fn lacks_memory_for(&self, commands: &[Command]) -> bool {
+        let bytes = commands.iter().map(|command| command.payload.len()).sum();
+        memory::lacks_room(bytes, self.raft.proposed_bytes())
     }
 }
 

@@ -10,12 +10,15 @@ use std::{
         Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
-use raft_kv_common::bounds::Bound;
-use tokio::{sync::Notify, time::timeout_at};
+use raft_kv_common::{bounds::Bound, memory};
+use tokio::{
+    sync::Notify,
+    time::{sleep, timeout_at},
+};
 
 use super::RequestLimits;
 use crate::ServiceError;
@@ -30,6 +33,8 @@ const SMALL_READS_BEYOND_BYTES: usize = 32 << 20;
 /// This many margins beyond the limit, long answers of applied commands are dropped. All but the first
 /// are for commands that are in a log already.
 const CEILING_MARGINS: usize = 3;
+/// Polling interval of a read that waits for the node's memory.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 thread_local! {
     /// The shares that were dropped within [`Answers::keep_room_during`]; none outside it.
@@ -45,6 +50,8 @@ struct Inner {
     limit: usize,
     /// See [`RequestLimits::answer_margin_bytes`].
     margin: usize,
+    /// The longest answer to one request.
+    longest: usize,
     freed: Notify,
 }
 
@@ -68,7 +75,8 @@ impl Answers {
 
     pub(super) fn within(limits: &RequestLimits) -> Self {
         let (limit, margin) = (limits.answer_bytes, limits.answer_margin_bytes);
-        let inner = Inner { held: AtomicUsize::new(0), limit, margin, freed: Notify::new() };
+        let (held, longest) = (AtomicUsize::new(0), limits.request_bytes);
+        let inner = Inner { held, limit, margin, longest, freed: Notify::new() };
         Answers(Arc::new(inner), None)
     }
 
@@ -86,10 +94,16 @@ impl Answers {
         bytes >= COUNTED_BYTES && self.bytes() >= self.0.limit
     }
 
+    /// Whether the node's memory rejects the answers of a read. The other parts of its batch may be held already.
+    fn lack_memory(&self, bytes: usize) -> bool {
+        memory::lacks_room(bytes, self.bytes().saturating_sub(self.0.longest))
+    }
+
     /// Whether there is room for the answers of a read, of which this many bytes count.
     pub(crate) fn admit_read(&self, bytes: usize) -> bool {
         let beyond = SMALL_READS_BEYOND_BYTES.min(self.0.margin / 2);
-        !self.lack_room(bytes) || (bytes < LARGE_READ_BYTES && self.excess_bytes() < beyond)
+        let is_spared = bytes < LARGE_READ_BYTES && self.excess_bytes() < beyond;
+        (is_spared || !self.lack_room(bytes)) && !self.lack_memory(bytes)
     }
 
     /// Whether to admit a command with a variable-length response that is usually `usual_bytes`
@@ -158,10 +172,13 @@ impl Answers {
         let room = async {
             loop {
                 let freed = self.0.freed.notified();
-                if self.bytes() < self.0.limit {
+                if self.bytes() >= self.0.limit {
+                    freed.await;
+                } else if self.lack_memory(memory::LARGE_BYTES) {
+                    sleep(LOOK_EVERY).await;
+                } else {
                     return;
                 }
-                freed.await;
             }
         };
         let late = |_| ServiceError::of_bound(Bound::AnswerBytes);
@@ -180,13 +197,16 @@ impl Share {
     /// bounds their sum. The answer itself does not count, so that the largest answer is made on an idle node.
     ///
     /// # Errors
-    /// If it would grow although the other answers are at the ceiling.
+    /// If it would grow although the other answers are at the ceiling, or the node lacks the memory.
     pub fn try_set(&mut self, bytes: usize) -> Result<(), ServiceError> {
         let ceiling = CEILING_MARGINS * self.answers.0.margin;
         let grows = bytes > self.bytes && bytes >= COUNTED_BYTES;
         let own_bytes = self.answers.1.as_ref().map_or(self.bytes, |own| own.load(Relaxed));
         if grows && self.answers.excess_bytes().saturating_sub(own_bytes) >= ceiling {
             return Err(ServiceError::of_bound(Bound::AnswerBytes));
+        }
+        if grows && memory::lacks_room(bytes, self.answers.bytes().saturating_sub(own_bytes)) {
+            return Err(ServiceError::of_bound(Bound::NodeMemoryBytes));
         }
         self.set(bytes);
         Ok(())
@@ -223,8 +243,6 @@ impl Drop for Share {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use futures::FutureExt;
 
     use super::*;

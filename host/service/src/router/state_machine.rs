@@ -11,15 +11,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use raft_kv_common::bounds::Bound;
 use raft_kv_storage::Slot;
-use raft_lite::{Budget, Command, GroupId, Permit, Tenant};
+use raft_lite::{Command, GroupId, Permit, Tenant};
 
 use super::{RequestRouter, retries::admit_lookup};
 use crate::{
     CallOptions, Consistency, KeyspaceId, Once, Reply, Request, RequestKind, RequestTerms,
     ServiceError, WriteOptions,
-    admission::Counting,
+    admission::{Counting, room_for},
     metrics::OperationKind,
     reads::is_lasting,
     request::{authorize, check_once, command, name_caller, name_protocol, plugin_terms, removes},
@@ -492,17 +491,14 @@ fn memory_of(commands: &[Command]) -> usize {
     commands.iter().map(bytes).sum::<usize>() + commands.len() * OVERHEAD_BYTES
 }
 
-/// Reserves memory for requests, which may have to wait for a leader.
-fn room_for(bytes: usize, room: &Arc<Budget>, tenant: Tenant) -> Result<Permit, ServiceError> {
-    room.take_for(tenant, bytes).ok_or_else(|| ServiceError::of_bound(Bound::NodeRequestBytes))
-}
-
 fn is_passing(reply: &Reply) -> bool {
     reply.as_ref().is_err_and(ServiceError::is_passing)
 }
 
 #[cfg(test)]
 mod tests {
+    use raft_lite::Budget;
+
     use super::*;
 
     fn request(key: Option<Bytes>, payload: Bytes) -> Command {

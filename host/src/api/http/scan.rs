@@ -147,14 +147,14 @@ async fn scan(State(kv): AtKv, request: Request) -> Answer {
     }
     let cursor = (!after.is_empty()).then(|| cursor_of(keyspace, &after));
     let encode = move |kv: &KvFront| {
-        let mut json = CountedJson { text: Vec::new(), share, pairs_bytes: bytes };
-        // Strings and lists always serialize, so only the writer can fail.
-        let written = serde_json::to_writer(&mut json, &page_of(pairs, cursor));
-        written.ok().map(|()| kv.admission().answers().hold(json.text.into()))
+        let mut json = CountedJson { text: Vec::new(), share, pairs_bytes: bytes, refusal: None };
+        match serde_json::to_writer(&mut json, &page_of(pairs, cursor)) {
+            Ok(()) => Ok(kv.admission().answers().hold(json.text.into())),
+            Err(error) => Err(json.refusal.unwrap_or(ServiceError::Internal(error.to_string()))),
+        }
     };
     let text = if bytes <= SMALL_PAGE_BYTES { encode(&kv) } else { blocking(kv, encode).await? };
-    let text = text.ok_or_else(|| ServiceError::of_bound(Bound::AnswerBytes))?;
-    Ok(([(header::CONTENT_TYPE, "application/json")], text).into_response())
+    Ok(([(header::CONTENT_TYPE, "application/json")], text?).into_response())
 }
 
 fn page_pairs(asked: Option<u64>, most: u64) -> Result<u64, ApiError> {
@@ -183,13 +183,17 @@ struct CountedJson {
     /// Covers the pairs too.
     share: Share,
     pairs_bytes: usize,
+    refusal: Option<ServiceError>,
 }
 
 impl io::Write for CountedJson {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let length = self.text.len() + bytes.len();
-        if length / JSON_STEP_BYTES > self.text.len() / JSON_STEP_BYTES {
-            self.share.try_set(self.pairs_bytes + length).map_err(io::Error::other)?;
+        if length / JSON_STEP_BYTES > self.text.len() / JSON_STEP_BYTES
+            && let Err(refusal) = self.share.try_set(self.pairs_bytes + length)
+        {
+            self.refusal = Some(refusal);
+            return Err(io::ErrorKind::OutOfMemory.into());
         }
         self.text.extend_from_slice(bytes);
         Ok(bytes.len())

@@ -16,6 +16,19 @@ pub fn tune() {
     share_malloc_arenas();
 }
 
+/// Returns the free pages of both allocators to the system. Neither can use those of the other, and the C library
+/// by itself returns only the end of its heap.
+#[allow(unsafe_code)]
+pub fn release() {
+    // SAFETY: the call touches only free pages, and any thread may make it at any time.
+    unsafe { mimalloc::sys::mi_arenas_purge() };
+    #[cfg(target_env = "gnu")]
+    {
+        // SAFETY: likewise.
+        unsafe { libc::malloc_trim(0) };
+    }
+}
+
 /// `MIMALLOC_PURGE_DELAY` still overrides the delay.
 #[allow(unsafe_code)]
 fn purge_sooner() {

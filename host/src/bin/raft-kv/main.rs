@@ -93,6 +93,7 @@ fn run() -> ExitCode {
     if let Err(error) = raise_file_limit() {
         return complain(&error, FAILED);
     }
+    raft_kv_common::memory::limit_to(settings.memory_bytes, allocators::release);
     let runtime = Builder::new_multi_thread()
         .enable_all()
         .worker_threads(settings.server_threads)

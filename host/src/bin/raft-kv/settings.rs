@@ -188,6 +188,8 @@ pub struct Settings {
     pub await_restore: bool,
     pub bootstrap_until: Option<SystemTime>,
     pub endpoints_file: Option<PathBuf>,
+    /// The memory that the process may use.
+    pub memory_bytes: u64,
     pub workflow_cache_bytes: usize,
     pub history_time: Duration,
     pub tenant_limits: TenantLimits,
@@ -308,6 +310,7 @@ impl Settings {
             await_restore,
             bootstrap_until,
             endpoints_file,
+            memory_bytes: resources.memory_bytes,
             workflow_cache_bytes,
             history_time,
             tenant_limits,

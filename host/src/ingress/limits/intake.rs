@@ -23,7 +23,7 @@ use axum::{
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
 use http::{Method, Request, Version, header};
-use raft_kv_common::bounds::Bound;
+use raft_kv_common::{bounds::Bound, memory};
 use raft_kv_service::{Pacer, ServiceError};
 use raft_lite::{Budget, Tenant};
 use tokio::{
@@ -72,6 +72,7 @@ pub(crate) struct Room {
     checks: Turns,
     watches: Arc<Watches>,
     bytes: Semaphore,
+    most_bytes: usize,
     /// Held by the one stream that may exceed the byte budget.
     turn: Arc<Semaphore>,
     pub(crate) paused: Arc<Paused>,
@@ -108,6 +109,7 @@ impl Room {
             checks: Turns::new(MAX_HEALTH_CALLS),
             watches,
             bytes: semaphore(limits.incoming_bytes),
+            most_bytes: limits.incoming_bytes.min(Semaphore::MAX_PERMITS),
             turn: Arc::new(semaphore(1)),
             paused: Arc::new(Paused::new(limits.paused_pipelines)),
             silence: limits.silence,
@@ -416,13 +418,17 @@ impl Arriving {
         Ok(())
     }
 
-    /// Takes `more` bytes from the budget. A stream waits for them, because aborting it would leave
-    /// many outcomes unknown. To prevent deadlock, one stream at a time may exceed the budget.
+    /// Takes `more` bytes from the budget, if the node has the memory. A stream waits for them, because aborting
+    /// it would leave many outcomes unknown. To prevent deadlock, one stream at a time may exceed the budget.
     async fn find_room(&self, more: u32) -> Result<Option<OwnedSemaphorePermit>, Status> {
-        let Room { bytes, turn, paused, silence, .. } = &*self.room;
+        let Room { bytes, most_bytes, turn, paused, silence, .. } = &*self.room;
+        let mut bound = Bound::MaxIncomingBytes;
         let looking = async {
             loop {
-                if let Ok(room) = bytes.try_acquire_many(more) {
+                let other_bytes = most_bytes.saturating_sub(bytes.available_permits() + self.held);
+                if memory::lacks_room(self.held + more as usize, other_bytes) {
+                    bound = Bound::NodeMemoryBytes;
+                } else if let Ok(room) = bytes.try_acquire_many(more) {
                     room.forget();
                     return Some(None);
                 }
@@ -440,7 +446,7 @@ impl Arriving {
             found = timeout(*silence, looking) => found.ok().flatten(),
             evicted = paused.eviction() => return Err(evicted),
         };
-        found.ok_or_else(|| status_of(ServiceError::of_bound(Bound::MaxIncomingBytes)))
+        found.ok_or_else(|| status_of(ServiceError::of_bound(bound)))
     }
 
     fn refuse(&mut self) {
