@@ -19,7 +19,7 @@ use std::{
     sync::Arc,
 };
 
-use raft_kv_common::files::{create_folder_durably, folder_bytes};
+use raft_kv_common::files::folder_bytes;
 
 use super::Rebuild;
 
@@ -85,7 +85,10 @@ impl Point {
             io::Error::new(error.kind(), format!("it requires hard links: {error}"))
         })?;
         fs::remove_file(probe)?;
-        create_folder_durably(&self.folder)?;
+        // Its own folder, history's and the database's. The node has synced those above at its start.
+        for folder in self.folder.ancestors().take(3) {
+            File::open(folder)?.sync_all()?;
+        }
         Ok(journal)
     }
 }
