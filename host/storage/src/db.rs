@@ -21,7 +21,7 @@ use super::{
     flushes::Flushes,
     garbage::Ledger,
     health::Failure,
-    history::{History, Rebuild},
+    history::{EventWriter, History, Rebuild},
     iterator::{RowIterator, bounded},
     key_index::KeyIndexes,
     keys::{self, DATA_PREFIX_LEN, SessionKey},
@@ -176,7 +176,7 @@ impl Storage {
     pub fn write_with_events(
         &self,
         writes: WriteSet,
-        events: impl FnOnce(&mut Vec<u8>),
+        events: impl FnOnce(&mut EventWriter<'_>),
     ) -> Result<(), StorageError> {
         stop_counting();
         let WriteSet { batch, keys, data_keys, deletes, sizable, .. } = writes;

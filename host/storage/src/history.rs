@@ -15,6 +15,7 @@ mod changes;
 mod events;
 mod journal;
 mod marks;
+mod pieces;
 mod points;
 mod purge;
 mod reader;
@@ -46,6 +47,7 @@ use stretch::Replacements;
 pub use events::{EventRecords, JournalSegment};
 pub use journal::JournalPlace;
 pub use marks::{MarkCursor, NewMark};
+pub use pieces::EventWriter;
 pub use purge::Scrub;
 pub use retention::{HistoryTerms, remove_history};
 pub use scratch::Rebuild;
@@ -113,10 +115,14 @@ impl History {
 
     /// Journals a write, and whatever `events` appends. Call it under the lock that orders the writes.
     #[inline]
-    pub(crate) fn note_write(&self, batch: &Batch, events: impl FnOnce(&mut Vec<u8>)) {
+    pub(crate) fn note_write(&self, batch: &Batch, events: impl FnOnce(&mut EventWriter<'_>)) {
         self.journal.append(|buffer| {
+            let start = buffer.len();
             records::append(buffer, RecordKind::Writes, |out| changes::encode(batch, out));
-            records::append_unless_empty(buffer, RecordKind::Events, events);
+            let write = start..buffer.len();
+            records::append_unless_empty(buffer, RecordKind::Events, |out| {
+                pieces::encode(out, write, events);
+            });
         });
     }
 

@@ -44,8 +44,8 @@ pub use first_keys::FirstKey;
 pub use garbage::Garbage;
 pub use health::Failure;
 pub use history::{
-    EventRecords, History, HistoryLack, HistoryTerms, JournalPlace, JournalSegment, MarkCursor,
-    NewMark, Rebuild, Scrub, SlotChange, remove_history,
+    EventRecords, EventWriter, History, HistoryLack, HistoryTerms, JournalPlace, JournalSegment,
+    MarkCursor, NewMark, Rebuild, Scrub, SlotChange, remove_history,
 };
 pub use key_index::{IndexedKey, KeyWalk};
 pub use keys::{SessionKey, data_key, group_of};

@@ -10,7 +10,9 @@ use std::{
 use bytes::Bytes;
 use raft_kv_common::failpoint;
 use raft_kv_sandbox::{BatchOutcome, Events, MAX_OUTPUT_BYTES, PluginFailure, PluginResult};
-use raft_kv_storage::{ApplyState, ShardRecord, Slot, SlotRange, StorageError, WriteSet};
+use raft_kv_storage::{
+    ApplyState, EventWriter, ShardRecord, Slot, SlotRange, StorageError, WriteSet,
+};
 use raft_kv_topology::meta::{META_GROUP, MetaState};
 use raft_lite::{
     ApplyError, ChangeScope, CommandFailure, CommandOutcome, Effects, Entry, EntryKind, Epoch,
@@ -104,7 +106,7 @@ impl Machine {
         let emitted = self.take_events(&mut progress);
         // The tail of a halted replica's log may never be committed.
         let lasting = if writer == Writer::APPLIER { &emitted[..] } else { &[] };
-        let encode = |out: &mut Vec<u8>| lasting.iter().for_each(|one| one.encode(out));
+        let encode = |out: &mut EventWriter<'_>| lasting.iter().for_each(|one| one.encode(out));
         self.storage.write_with_events(writes, encode).map_err(fail)?;
         effects.is_written = true;
         if batch.iter().any(|group| group.group != META_GROUP) {

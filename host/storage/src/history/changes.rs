@@ -36,14 +36,18 @@ pub(super) fn encode(batch: &Batch, out: &mut Vec<u8>) {
 }
 
 #[inline]
-fn push_string(bytes: &[u8], out: &mut Vec<u8>) {
-    let mut length = bytes.len();
-    while length >= 0x80 {
-        out.push(length as u8 | 0x80);
-        length >>= 7;
-    }
-    out.push(length as u8);
+pub(super) fn push_string(bytes: &[u8], out: &mut Vec<u8>) {
+    push_number(bytes.len(), out);
     out.extend_from_slice(bytes);
+}
+
+#[inline]
+pub(super) fn push_number(mut number: usize, out: &mut Vec<u8>) {
+    while number >= 0x80 {
+        out.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push(number as u8);
 }
 
 /// Offers the changes in a record's payload, in order.
@@ -58,7 +62,7 @@ pub(super) fn decode<'a>(
     Ok(())
 }
 
-fn take_change<'a>(rest: &mut &'a [u8]) -> Option<Change<'a>> {
+pub(super) fn take_change<'a>(rest: &mut &'a [u8]) -> Option<Change<'a>> {
     let (tag, key) = (*rest.split_off_first()?, take_string(rest)?);
     match tag {
         DELETE => Some(Change::Row(key, None)),
@@ -68,13 +72,18 @@ fn take_change<'a>(rest: &mut &'a [u8]) -> Option<Change<'a>> {
     }
 }
 
-fn take_string<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let mut length = 0_usize;
+pub(super) fn take_string<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = take_number(rest)?;
+    rest.split_off(..length)
+}
+
+pub(super) fn take_number(rest: &mut &[u8]) -> Option<usize> {
+    let mut number = 0_usize;
     for shift in [0, 7, 14, 21, 28] {
         let byte = *rest.split_off_first()?;
-        length |= usize::from(byte & 0x7f) << shift;
+        number |= usize::from(byte & 0x7f) << shift;
         if byte < 0x80 {
-            return rest.split_off(..length);
+            return Some(number);
         }
     }
     None

@@ -2,12 +2,12 @@
 
 use std::{
     fs::File,
-    io::{self, BufReader, Seek, SeekFrom},
+    io::{self, BufReader, ErrorKind, Seek, SeekFrom},
     path::PathBuf,
 };
 
 use super::{
-    History,
+    History, pieces,
     records::{self, RecordKind},
 };
 use crate::StorageError;
@@ -29,7 +29,8 @@ pub struct EventRecords {
     file: BufReader<File>,
     offset: u64,
     end: u64,
-    buffer: Vec<u8>,
+    /// The last record, the write that it refers to, and its joined pieces.
+    buffers: [Vec<u8>; 3],
 }
 
 impl History {
@@ -56,7 +57,7 @@ impl JournalSegment {
         let mut file = File::open(&self.file)?;
         file.seek(SeekFrom::Start(offset))?;
         let file = BufReader::with_capacity(READ_BYTES, file);
-        Ok(EventRecords { file, offset, end: self.bytes, buffer: Vec::new() })
+        Ok(EventRecords { file, offset, end: self.bytes, buffers: Default::default() })
     }
 }
 
@@ -66,15 +67,22 @@ impl EventRecords {
         self.offset
     }
 
-    /// The payload of the next record, which is empty for a record of another kind.
+    /// The events of the next record, which are empty for a record of another kind.
     ///
     /// # Errors
-    /// At the end, and at a record that is incomplete or damaged. Read no further then.
+    /// At the end, and at a record that is incomplete or damaged, or refers to a damaged write. Read no further then.
     pub fn read(&mut self) -> io::Result<&[u8]> {
         let left = self.end.saturating_sub(self.offset);
-        let (bytes, payload) =
-            records::read_only(RecordKind::Events, &mut self.file, left, &mut self.buffer)?;
+        let (file, [own, before, joined]) = (&mut self.file, &mut self.buffers);
+        let (bytes, payload) = records::read_only(RecordKind::Events, file, left, own)?;
+        let (listed, write_bytes) = pieces::split(payload);
+        let write: &[u8] = match write_bytes {
+            Some(write_bytes) => records::read_write_before(file, write_bytes, bytes, before)?,
+            None => &[],
+        };
+        let malformed = || io::Error::new(ErrorKind::InvalidData, "events are malformed");
+        let events = pieces::join(listed, write, joined).ok_or_else(malformed)?;
         self.offset += bytes;
-        Ok(payload)
+        Ok(events)
     }
 }

@@ -14,7 +14,7 @@ use std::{
 use xxhash_rust::xxh3::xxh3_64;
 
 const CHECKSUM_BYTES: usize = 8;
-const HEADER_BYTES: usize = 13;
+pub(super) const HEADER_BYTES: usize = 13;
 /// [`read_only`] takes a longer record for damaged.
 const MOST_READ_BYTES: u64 = 256 << 20;
 
@@ -25,7 +25,7 @@ pub(super) enum RecordKind {
     Writes = 1,
     /// A mark, which the storage does not read.
     Mark = 2,
-    /// The events of the write before it, which the storage does not read either.
+    /// The events of the write before it, in [pieces](super::pieces).
     Events = 3,
 }
 
@@ -118,6 +118,20 @@ pub(super) fn read_only<'a>(
     }
     let mut whole = header.as_slice().chain(file.take(MOST_READ_BYTES));
     Ok((bytes, read(&mut whole, buffer)?.payload))
+}
+
+/// Returns the payload of the write of `bytes` that precedes the last `after` bytes read. The file's position stays.
+pub(super) fn read_write_before<'a>(
+    file: &mut BufReader<File>,
+    bytes: u32,
+    after: u64,
+    buffer: &'a mut Vec<u8>,
+) -> io::Result<&'a [u8]> {
+    file.seek_relative(-(i64::from(bytes) + after as i64))?;
+    let record = read(&mut file.by_ref().take(bytes.into()), buffer)?;
+    file.seek_relative(after as i64)?;
+    let payload = record.of_kind(RecordKind::Writes).filter(|_| record.bytes() == u64::from(bytes));
+    payload.ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "events follow no write"))
 }
 
 fn length_in(header: &[u8; HEADER_BYTES]) -> u32 {

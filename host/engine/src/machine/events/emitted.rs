@@ -6,8 +6,8 @@
 //! ```
 //! Numbers are little-endian. A record has the stretches of one batch, one after the other.
 
-use raft_kv_sandbox::Events;
-use raft_kv_storage::{Slot, SlotRange};
+use raft_kv_sandbox::{Event, Events};
+use raft_kv_storage::{EventWriter, Slot, SlotRange};
 use raft_kv_topology::KeyspaceId;
 use raft_lite::GroupId;
 
@@ -34,20 +34,30 @@ impl Emitted {
         Stretch { keyspace, slots: &self.slots, from, to, is_kv, has_data, is_copy: false }
     }
 
-    /// Appends it to a record of the journal.
+    /// Appends it to a record of the journal. Data that repeats the row named by its topic is not copied.
     #[inline]
-    pub(in crate::machine) fn encode(&self, out: &mut Vec<u8>) {
+    pub(in crate::machine) fn encode(&self, out: &mut EventWriter<'_>) {
         let packed = self.events.as_bytes();
         let flag = |is_set: bool, bit: u64| if is_set { bit } else { 0 };
         let flags = flag(self.is_kv, IS_KV) | flag(self.has_data, HAS_DATA);
         let (ranges, bytes) = (self.slots.len() as u64, packed.len() as u64);
         let numbers = [self.keyspace.0, self.from.index, self.to.index, flags, ranges, bytes];
-        out.extend_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
+        out.copy(numbers.map(u64::to_le_bytes).as_flattened());
         for range in &self.slots {
             let ends = [range.start.0, range.end.0];
-            out.extend_from_slice(ends.map(u32::to_le_bytes).as_flattened());
+            out.copy(ends.map(u32::to_le_bytes).as_flattened());
         }
-        out.extend_from_slice(packed);
+        let (mut rest, mut done) = (packed, 0);
+        while let Some(event) = Event::take(&mut rest) {
+            if let Some(place) = out.find_end(event.topic, event.data) {
+                // A packed event ends with its data.
+                let end = packed.len() - rest.len();
+                out.copy(&packed[done..end - place.len()]);
+                out.refer(place);
+                done = end;
+            }
+        }
+        out.copy(&packed[done..]);
     }
 }
 

@@ -1,6 +1,6 @@
 use std::{fs, ops::Range, path::PathBuf};
 
-use raft_kv_storage::{Slot, SlotRange, Storage, StorageOptions, WriteSet};
+use raft_kv_storage::{EventWriter, Slot, SlotRange, Storage, StorageOptions, WriteSet};
 use raft_kv_topology::KeyspaceId;
 use raft_lite::GroupId;
 use tempfile::TempDir;
@@ -23,7 +23,7 @@ fn slots_of(shard: u32) -> SlotRange {
 /// Stores a batch in which the shards of keyspace 1 apply these entries, each with one event of `bytes`.
 fn store(storage: &Storage, shards: Range<u32>, indexes: Range<u64>, bytes: usize) {
     let data = vec![7; bytes];
-    let encode = |out: &mut Vec<u8>| {
+    let encode = |out: &mut EventWriter<'_>| {
         for slot in shards {
             let mut events = Events::default();
             for index in indexes.clone() {
@@ -102,6 +102,37 @@ fn replayed_stretches_are_read_once_and_a_lost_one_is_a_gap() {
     assert!(indexes(&stored, &storage, next_tenant).is_empty());
     let after_purge = stored.read(storage.history(), &from(1, 1), 1);
     assert!(matches!(after_purge, StoredRead::Missing));
+}
+
+#[test]
+fn events_that_repeat_their_rows_are_stored_once_and_read_whole() {
+    let folder = TempDir::new().unwrap();
+    let (storage, mut writes, mut events) = (open(&folder), WriteSet::new(), Events::default());
+    // The first value of `b` is overwritten within the batch.
+    let puts = [(b'b', 1000, false), (b'c', 5, true), (b'b', 5000, true), (b'a', 6000, true)];
+    for (position, (key, bytes, is_last)) in (0_u32..).zip(puts) {
+        let value = vec![position as u8; bytes];
+        if is_last {
+            writes.put_row(Slot(0), &[key], &[&b"a version"[..], &value[..]].concat());
+        }
+        let data = [&b"P"[..], &value[..]].concat();
+        events.push(Event { index: 1, position, slot: 0, topic: &[key], data: &data });
+    }
+    let emitted = Emitted {
+        group: GroupId(1),
+        keyspace: KeyspaceId(1),
+        slots: vec![slots_of(0)],
+        from: Position::before_entry(1),
+        to: Position::before_entry(2),
+        is_kv: true,
+        has_data: true,
+        events,
+    };
+    storage.write_with_events(writes, |out| emitted.encode(out)).unwrap();
+    let read = StoredEvents::default().read(storage.history(), &from(0, 1), 0);
+    let StoredRead::Page(page) = read else { panic!("the events are missing") };
+    assert_eq!(page.events, emitted.events);
+    assert!(fs::metadata(only_journal(&folder)).unwrap().len() < 13_000);
 }
 
 #[test]
