@@ -135,6 +135,14 @@ impl MetaWatch {
         });
     }
 
+    /// Brings the copy up to the local meta replica now. `follow_meta` does so only when its task gets a turn.
+    pub(super) fn catch_up_with_replica(&self) {
+        let state = self.machine.meta().borrow().clone();
+        if let Some(state) = state {
+            self.take_copy(state);
+        }
+    }
+
     /// Keeps the copy up to date from the local meta replica, or from another node if there is no
     /// working local replica.
     pub async fn follow_meta(self: Arc<Self>) {

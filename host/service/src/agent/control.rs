@@ -47,6 +47,8 @@ impl Control {
             loop {
                 if is_in_control(&self.raft, &self.routing) {
                     tracing::info!("this node drives the cluster's operations");
+                    // The first steps must see all that meta has acknowledged, such as a cancellation.
+                    self.meta.catch_up_with_replica();
                     Driver::new(Arc::clone(&self)).run().await;
                     self.metrics.set_stuck_operations(0);
                     tracing::info!("another node drives the cluster's operations");
