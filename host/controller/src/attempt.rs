@@ -66,6 +66,12 @@ impl Attempt<'_> {
         changed(Operation { kind, message: String::new(), ..self.operation.clone() })
     }
 
+    /// Whether the operation was cancelled or has ended, also since this attempt began.
+    pub(crate) fn is_cancelled(&self) -> bool {
+        let newest = self.cx.newest.state.operations.get(&self.operation.id);
+        newest.is_none_or(|operation| operation.cancelled || !operation.is_running())
+    }
+
     /// Gives meta a shard's descriptor unless it has it. The shard's leader does so too, but possibly
     /// after the operation has ended, and the next request would then go by the old one.
     pub(crate) fn publish(&self, shard: &ShardDescriptor) -> Option<Call> {

@@ -18,6 +18,7 @@ use crate::{
     exchange::{Ask, Exchange, Job, Metric, Reply, Timer},
     isolated::PAUSE_AFTER_PANIC,
     leaderless,
+    operations::Stage,
 };
 
 /// Between two attempts of a step. It grows with the failures in a row, up to tenfold.
@@ -124,17 +125,28 @@ impl Progress {
         Some(self)
     }
 
-    /// Ends the pause of a keyspace's creation or deletion if meta has news of its shards. These take many
-    /// short attempts, and would spend most of their time in pauses.
+    /// Ends the current wait if meta's news make it needless. A call without an answer is abandoned.
     pub(crate) fn wake_on_news(&self, cx: &Context, exchange: &mut Exchange) {
-        let epoch = |copy: &MetaState, group| copy.shards.get(&group).map(|shard| shard.epoch);
-        if matches!(self.waiting, Waiting::Pause)
-            && let Some(Operation { kind, .. }) = self.copy.operations.get(&self.id)
-            && kind.holds_keyspace()
-            && kind.groups().any(|group| epoch(&self.copy, group) != epoch(&cx.newest.state, group))
-        {
+        let is_needless = match &self.waiting {
+            Waiting::Pause => self.has_news_of_keyspace(cx),
+            Waiting::Reply { plan: Plan { then: Then::Resume(stage), .. }, .. } => {
+                matches!(&**stage, Stage::Activate(stage) if stage.ends_at_cancellation())
+                    && self.attempt(cx).is_cancelled()
+            }
+            Waiting::Reply { .. } | Waiting::Note => false,
+        };
+        if is_needless {
             exchange.set_timer(Timer::Deadline(Job::Operation(self.id)), cx.now);
         }
+    }
+
+    /// Whether it creates or deletes a keyspace, and meta has news of its shards. These operations take many
+    /// short attempts, and would spend most of their time in pauses.
+    fn has_news_of_keyspace(&self, cx: &Context) -> bool {
+        let epoch = |copy: &MetaState, group| copy.shards.get(&group).map(|shard| shard.epoch);
+        let has_changed = |group| epoch(&self.copy, group) != epoch(&cx.newest.state, group);
+        let operation = self.copy.operations.get(&self.id);
+        operation.is_some_and(|it| it.kind.holds_keyspace() && it.kind.groups().any(has_changed))
     }
 
     fn attempt<'a>(&'a self, cx: &'a Context) -> Attempt<'a> {

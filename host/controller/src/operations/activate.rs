@@ -58,6 +58,19 @@ pub(crate) enum Stage {
     Inspected(Box<Inspection>),
 }
 
+impl Stage {
+    /// Whether a cancellation ends the attempt at once. These stages lead to a switch that is not proposed yet, and
+    /// the wait for a trial has no time limit.
+    pub(crate) fn ends_at_cancellation(&self) -> bool {
+        matches!(
+            self,
+            Stage::Look(_, Purpose::Rehearse(_) | Purpose::Switch)
+                | Stage::Checked(_)
+                | Stage::Trial(_)
+        )
+    }
+}
+
 /// The reason for a look at a shard.
 pub(crate) enum Purpose {
     Rehearse(Box<Rehearsal>),
@@ -89,6 +102,9 @@ pub(crate) fn begin(at: &Attempt<'_>, activate: &Activate) -> Next {
 
 pub(crate) fn resume(at: &Attempt<'_>, activate: &Activate, stage: Stage, reply: Reply) -> Next {
     let switching = Switching { at, activate };
+    if stage.ends_at_cancellation() && at.is_cancelled() {
+        return wait("it was cancelled");
+    }
     match stage {
         Stage::Look(group, purpose) => match (reply.look(), at.copy.shards.get(&group)) {
             (Ok(look), _) if look.record.group != group => {
@@ -341,9 +357,6 @@ impl Switching<'_> {
                 false => self.give_up(format!("shard {}: {}", shard.name, trial.refusal)),
             };
         }
-        if self.is_cancelled() {
-            return wait("it was cancelled");
-        }
         // A retreat changes rows, so it is on record first.
         let mut after = self.activate.clone();
         if let Some(switch) =
@@ -358,12 +371,6 @@ impl Switching<'_> {
         }
         ask(self.goal(shard.group).into_trial(shard.group, true).retreating())
             .resume(Stage::Trial(shard))
-    }
-
-    /// Whether it was cancelled, also since this attempt began.
-    fn is_cancelled(&self) -> bool {
-        let newest = self.at.cx.newest.state.operations.get(&self.at.operation.id);
-        newest.is_none_or(|operation| operation.cancelled || !operation.is_running())
     }
 
     fn propose(&self, shard: &ShardDescriptor) -> Next {

@@ -5,7 +5,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raft_kv_topology::meta::{Begin, Change, Origin, Request, SplitRequest};
+use raft_kv_formats::peer::order::Kind;
+use raft_kv_topology::meta::{Activation, Begin, Change, Origin, Outcome, Request, SplitRequest};
 
 use super::{
     cluster::{Cluster, FIRST_PLUGIN},
@@ -20,11 +21,14 @@ use crate::{
 fn started(cluster: &Cluster) -> (Controller, Vec<Action>, Now) {
     let now = Now { instant: Instant::now(), unix_ms: cluster.now_ms };
     let mut controller = Controller::new(BalancerConfig::default(), FIRST_PLUGIN, now);
+    let actions = controller.next(observed(cluster), now);
+    (controller, actions, now)
+}
+
+fn observed(cluster: &Cluster) -> Event {
     let (state, reachable) =
         (Arc::new(cluster.meta.clone()), cluster.meta.nodes.keys().cloned().collect());
-    let actions = controller
-        .next(Event::Observed(Observation { state, reachable, ..Observation::default() }), now);
-    (controller, actions, now)
+    Event::Observed(Observation { state, reachable, ..Observation::default() })
 }
 
 fn calls(actions: Vec<Action>) -> Vec<(CallId, Call)> {
@@ -83,4 +87,45 @@ fn a_split_passes_its_failpoint_after_the_flush_and_is_tried_again_after_a_lost_
     assert_eq!(controller.wake_at() - now.instant, Duration::from_millis(100));
     now.instant = controller.wake_at();
     assert!(matches!(calls(controller.next(Event::Tick, now))[..], [(_, Call::Look { .. })]));
+}
+
+#[test]
+fn a_cancelled_activation_ends_without_the_answer_to_its_trial() {
+    // The first trial is the rehearsal's, and the second one comes right before the switch.
+    for held in [1, 2] {
+        let mut world = World { cluster: Cluster::new(3, 1), ..World::default() };
+        world.cluster.add_plugin([2; 32], "2");
+        let terms =
+            Activation { plugin: "kv".into(), version: "2".into(), ..Activation::default() };
+        let begin = Begin::new(Request::ActivatePlugin(terms), 0, &Origin::Operator);
+        let id = world.cluster.tell_meta(Change::Begin(begin)).unwrap().begun();
+        let (mut controller, actions, mut now) = started(&world.cluster);
+        let (mut open, mut trials) = (calls(actions), 0);
+        for _ in 0..200 {
+            let event = match open.pop() {
+                Some((_, Call::OrderLeader { kind: Kind::TrySwitch(_), .. }))
+                    if trials + 1 == held =>
+                {
+                    trials += 1;
+                    world.cluster.tell_meta(Change::Cancel(id.0)).unwrap();
+                    Event::Tick
+                }
+                Some((call_id, call)) => {
+                    if matches!(call, Call::OrderLeader { kind: Kind::TrySwitch(_), .. }) {
+                        trials += 1;
+                    }
+                    Event::Answer(call_id, world.perform(call))
+                }
+                None => {
+                    now.instant = controller.wake_at();
+                    Event::Tick
+                }
+            };
+            open.extend(calls(controller.next(observed(&world.cluster), now)));
+            open.extend(calls(controller.next(event, now)));
+        }
+        let operation = &world.cluster.meta.operations[&id];
+        assert_eq!((trials, operation.outcome), (held, Outcome::RolledBack), "{operation:?}");
+        assert!(world.cluster.named("shard_0").switches.is_empty());
+    }
 }

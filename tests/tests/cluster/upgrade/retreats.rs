@@ -54,15 +54,11 @@ fn a_cancelled_retreat_says_that_rows_were_converted_and_keeps_their_values() {
     for level in [4, 5] {
         let hold = tempfile::NamedTempFile::new().unwrap();
         let failpoint = format!("trial=hold({})", hold.path().display());
-        let mut node =
-            start(&record, level, NodeOptions::new().env("RAFTKV_FAILPOINTS", failpoint));
+        let node = start(&record, level, NodeOptions::new().env("RAFTKV_FAILPOINTS", failpoint));
         let target = format!("/admin/operation/{}?timeout=1", rollback(&node)["id"]);
         let cancelled = node.http().request("DELETE", &target, b"").unwrap();
         assert!(matches!(cancelled.status, 200 | 202), "{cancelled:?}");
-        // A trial that goes on would switch the shard, and the undo would then be whole. So none goes on, also
-        // if the controller starts before it has the cancellation. The restart ends the one that is held.
-        node.kill();
-        node.restart();
+        // The held trial keeps the retreat from finishing, and the cancellation does not wait for it.
         let ended = wait_for_end(&node);
         drop(hold);
         assert_eq!(ended["state"], "rolled_back", "{ended}");

@@ -19,7 +19,7 @@ use raft_lite::GroupId;
 
 use super::{Goal, Purpose, Stage, Switching, level_4, look, remarks};
 use crate::{
-    attempt::{Next, ask, changed, wait},
+    attempt::{Next, ask, changed},
     call::Call,
     exchange::Reply,
     findings::{losses, refusal, trial_in},
@@ -152,9 +152,6 @@ impl Switching<'_> {
     }
 
     pub(super) fn checked(&self, checking: Checking, reply: Reply) -> Next {
-        if self.is_cancelled() {
-            return wait("it was cancelled");
-        }
         let (trial, findings) = match reply.response() {
             Err(_) if checking.failures < RETRIES => {
                 return Checking { failures: checking.failures + 1, ..checking }.ask();
