@@ -329,6 +329,7 @@ fn is_of_backup(name: &str) -> bool {
         || has_digits("slots-", 5, 10, ".rows")
         || has_digits("slots-", 5, 10, ".outcomes")
         || has_digits("sorted-", 5, 10, ".rows")
+        || has_digits("sorted-", 5, 10, ".outcomes")
         || has_digits("", 64, 16, ".wasm")
 }
 

@@ -133,7 +133,9 @@ pub use replicas::ReplicaChanges;
 use replicas::Replicas;
 use sessions::Sessions;
 pub use sessions::{
-    MAX_KEPT_BYTES, MAX_OUTCOMES, row::saved::saved_outcomes, row_after, session_cache_items,
+    MAX_KEPT_BYTES, MAX_OUTCOMES,
+    row::saved::{ChangedSessions, saved_outcomes},
+    row_after, session_cache_items,
 };
 pub use shipped::{
     DEFAULT_PLUGIN, SHIPPED_PLUGINS, SHIPPED_VERSIONS, is_shipped_kv, shipped_name, shipped_plugin,

@@ -51,7 +51,7 @@ pub use pieces::EventWriter;
 pub use purge::Scrub;
 pub use retention::{HistoryTerms, remove_history};
 pub use scratch::Rebuild;
-pub use stretch::SlotChange;
+pub use stretch::{SlotChange, SlotRows};
 
 /// The journal's buffer holds as much as the memtables, and at least this.
 const LEAST_BUFFER_BYTES: usize = 8 << 20;

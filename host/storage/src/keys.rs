@@ -107,6 +107,17 @@ pub(super) fn sessions_end(slot: Slot) -> [u8; 3] {
     [high, low, space + 1]
 }
 
+/// The bounds of a slot's sessions and of their separately stored outcomes.
+pub(super) fn session_and_outcome_bounds(slot: Slot) -> [[u8; 3]; 2] {
+    let [high, low, _] = data_prefix(slot);
+    [[high, low, SESSION_SPACE], [high, low, OUTCOME_SPACE + 1]]
+}
+
+/// Whether a stored key is a session's, or a separately stored outcome's.
+pub(super) fn is_session_or_outcome(key: &[u8]) -> bool {
+    matches!(key.get(2), Some(&(SESSION_SPACE | OUTCOME_SPACE)))
+}
+
 /// The key of a separately stored outcome.
 pub(super) fn outcome_key(session: SessionKey, sequence: u64) -> [u8; 19] {
     let mut key = [0; 19];

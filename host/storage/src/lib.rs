@@ -45,7 +45,7 @@ pub use garbage::Garbage;
 pub use health::Failure;
 pub use history::{
     EventRecords, EventWriter, History, HistoryLack, HistoryTerms, JournalPlace, JournalSegment,
-    MarkCursor, NewMark, Rebuild, Scrub, SlotChange, remove_history,
+    MarkCursor, NewMark, Rebuild, Scrub, SlotChange, SlotRows, remove_history,
 };
 pub use key_index::{IndexedKey, KeyWalk};
 pub use keys::{SessionKey, data_key, group_of};

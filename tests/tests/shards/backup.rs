@@ -9,7 +9,7 @@ mod lines;
 mod lost;
 mod moment;
 mod numbers;
-mod retries;
+pub(crate) mod retries;
 mod stormy;
 mod unfinished;
 

@@ -1,6 +1,7 @@
 //! Folds a chain's links over its backup, into an ordinary backup of a later moment. Everything here blocks.
 //!
-//! That backup has the shards, plugins and settings of its moment, and no outcomes for retries.
+//! That backup has the shards, plugins and settings of its moment. It has the moment's outcomes for retries, and earlier
+//! ones of the chain, which a restore skips or forgets as expired or acknowledged.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -27,6 +28,12 @@ use crate::{
     writer::PartWriter,
 };
 
+/// The extensions of a shard's two files.
+const ROWS: &str = "rows";
+const OUTCOMES: &str = "outcomes";
+/// The outcomes' share of the memory for sorting.
+const OUTCOME_BYTES: usize = MEMORY_BYTES / 8;
+
 /// Writes the state after this many links into a new or empty folder.
 pub(super) fn fold(
     chain: &Chain,
@@ -50,10 +57,14 @@ pub(super) fn fold(
     for module in &backup.plugins {
         modules.offer(&module.sha256, || files::read_whole(&base, &module.file))?;
     }
-    let sorter = sort(chain, links, &mut modules, options)?;
+    let [rows, outcomes] = sort(chain, links, &mut modules, options)?;
     let feature_level = mark.shards.iter().map(|shard| shard.feature_level).max().unwrap_or(0);
-    let (mut parts, mut bytes) = (Parts::new(&folder, mark.shards), 0_u64);
-    sorter.finish(rows_of_backup(&base, &backup), &mut |key, value| {
+    let mut kept = Parts::new(&folder, OUTCOMES, mark.shards.clone());
+    let earlier = rows_of_backup(&base, &backup, |part| part.outcomes.as_ref());
+    outcomes.finish(earlier, &mut |key, value| kept.push(key, value))?;
+    kept.close_below(u32::MAX)?;
+    let (mut parts, mut bytes) = (Parts::new(&folder, ROWS, mark.shards), 0_u64);
+    rows.finish(rows_of_backup(&base, &backup, |part| Some(&part.file)), &mut |key, value| {
         parts.push(key, value)?;
         // About once for each MiB.
         let before = bytes;
@@ -68,7 +79,7 @@ pub(super) fn fold(
         feature_level,
         created_unix_ms: mark.unix_ms,
         plugins: modules.written,
-        parts: parts.finish()?,
+        parts: parts.finish(kept)?,
         keyspace: KeyspaceSettings { name: backup.keyspace.name.clone(), max_rate, max_bytes },
         events: unless_default(mark.events),
         consistency: Some(Consistency { one_moment: true, ..Consistency::default() }),
@@ -80,25 +91,29 @@ pub(super) fn fold(
     manifest.write(&folder)
 }
 
-/// Reads the changes and the modules of some links.
+/// Reads the modules of some links, the changes of their rows, and those of their outcomes.
 fn sort<'a>(
     chain: &Chain,
     links: &[Link],
     modules: &mut Modules<'a>,
     options: &Options,
-) -> Result<Sorter<'a>> {
-    let (mut sorter, mut bytes) = (Sorter::new(modules.folder, MEMORY_BYTES), 0);
-    let total = links.iter().map(|link| link.bytes).sum();
+) -> Result<[Sorter<'a>; 2]> {
+    let mut rows = Sorter::new(modules.folder, ROWS, MEMORY_BYTES - OUTCOME_BYTES);
+    let mut outcomes = Sorter::new(modules.folder, OUTCOMES, OUTCOME_BYTES);
+    let (mut bytes, total) = (0, links.iter().map(|link| link.bytes).sum());
     for link in links {
         let (_, mut reader) = RecordReader::open(chain, link)?;
         while let Some(record) = reader.read()? {
             modules.offer(&record.sha256, || Ok(record.module.to_vec()))?;
-            record.changes.iter().try_for_each(|change| sorter.push(change))?;
+            for change in &record.changes {
+                let sorter = if change.is_outcome { &mut outcomes } else { &mut rows };
+                sorter.push(change)?;
+            }
         }
         bytes += link.bytes;
         options.report(Stage::Folding, bytes, (bytes, total));
     }
-    Ok(sorter)
+    Ok([rows, outcomes])
 }
 
 /// The modules of the new backup.
@@ -124,18 +139,23 @@ impl Modules<'_> {
     }
 }
 
-/// The rows of a backup in the order of their slots. A part's file is open from its first slot to its last.
-fn rows_of_backup<'a>(folder: &'a Folder, backup: &'a Manifest) -> Rows<'a> {
-    let mut ends = BTreeMap::<u32, usize>::new();
+/// The rows in one file of each part, in the order of their slots. A file is open from its first slot to its last.
+fn rows_of_backup<'a>(
+    folder: &'a Folder,
+    backup: &'a Manifest,
+    file_of: fn(&Part) -> Option<&FileSum>,
+) -> Rows<'a> {
+    let mut ends = BTreeMap::<u32, (usize, &FileSum)>::new();
     let mut open = BTreeMap::<usize, Peekable<Rows<'a>>>::new();
     for (place, part) in backup.parts.iter().enumerate() {
-        ends.extend(part.slots.iter().map(|[_, end]| (*end, place)));
+        let Some(file) = file_of(part) else { continue };
+        ends.extend(part.slots.iter().map(|[_, end]| (*end, (place, file))));
     }
     Box::new(iter::from_fn(move || {
         loop {
-            let (&end, &place) = ends.first_key_value()?;
+            let (&end, &(place, file)) = ends.first_key_value()?;
             let part = &backup.parts[place];
-            let rows = open.entry(place).or_insert_with(|| rows_in(folder, &part.file).peekable());
+            let rows = open.entry(place).or_insert_with(|| rows_in(folder, file).peekable());
             let is_beyond = |row: &Result<Row>| matches!(row, Ok((key, _)) if key.slot >= end);
             if let Some(row) = rows.next_if(|row| !is_beyond(row)) {
                 return Some(row);
@@ -148,9 +168,10 @@ fn rows_of_backup<'a>(folder: &'a Folder, backup: &'a Manifest) -> Rows<'a> {
     }))
 }
 
-/// The files of the new backup's shards, which take rows in the order of their slots.
+/// One file of each of the new backup's shards. They take rows in the order of their slots.
 struct Parts<'a> {
     folder: &'a Folder,
+    extension: &'static str,
     /// In the order of their lowest slots.
     shards: Vec<ShardPosition>,
     /// For each slot: the slot after its shard's last, and that shard's place.
@@ -162,7 +183,7 @@ struct Parts<'a> {
 }
 
 impl<'a> Parts<'a> {
-    fn new(folder: &'a Folder, mut shards: Vec<ShardPosition>) -> Self {
+    fn new(folder: &'a Folder, extension: &'static str, mut shards: Vec<ShardPosition>) -> Self {
         shards.sort_by_key(first_slot);
         let mut owners = BTreeMap::new();
         for (place, shard) in shards.iter().enumerate() {
@@ -170,7 +191,7 @@ impl<'a> Parts<'a> {
             owners.extend(slots_of(shard).map(|slot| (slot, (end, place))));
         }
         let (open, written, with_messages) = Default::default();
-        Parts { folder, shards, owners, open, written, with_messages }
+        Parts { folder, extension, shards, owners, open, written, with_messages }
     }
 
     fn push(&mut self, key: &Key, value: &[u8]) -> Result<()> {
@@ -184,7 +205,9 @@ impl<'a> Parts<'a> {
         }
         let writer = match self.open.entry((end, place)) {
             Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => entry.insert(create_part(self.folder, &self.shards[place])?),
+            Entry::Vacant(entry) => {
+                entry.insert(create_part(self.folder, &self.shards[place], self.extension)?)
+            }
         };
         writer.push(key.marked_slot(), &key.bytes, value)
     }
@@ -198,18 +221,20 @@ impl<'a> Parts<'a> {
         Ok(())
     }
 
-    fn finish(mut self) -> Result<Vec<Part>> {
+    /// The parts with these rows, and with outcomes whose files are closed.
+    fn finish(mut self, mut outcomes: Self) -> Result<Vec<Part>> {
         self.close_below(u32::MAX)?;
         let mut parts = Vec::new();
         for (place, shard) in self.shards.into_iter().enumerate() {
             let written = match self.written.remove(&place) {
                 Some(written) => written,
-                None => create_part(self.folder, &shard)?.finish()?,
+                None => create_part(self.folder, &shard, self.extension)?.finish()?,
             };
             let slots = shard.slots.iter().map(|range| [range.start, range.end]).collect();
             let plugin = shard.plugin.clone().unwrap_or_default();
             let has_messages = self.with_messages.contains(&place);
-            parts.push(Part { has_messages, ..part_of(shard, plugin, slots, written) });
+            let outcomes = outcomes.written.remove(&place).map(|(file, _)| file);
+            parts.push(Part { has_messages, outcomes, ..part_of(shard, plugin, slots, written) });
         }
         Ok(parts)
     }
@@ -219,6 +244,6 @@ fn first_slot(shard: &ShardPosition) -> u32 {
     shard.slots.first().map_or(0, |range| range.start)
 }
 
-fn create_part(folder: &Folder, shard: &ShardPosition) -> Result<PartWriter> {
-    PartWriter::create(folder, &format!("slots-{:05}.rows", first_slot(shard)))
+fn create_part(folder: &Folder, shard: &ShardPosition, extension: &str) -> Result<PartWriter> {
+    PartWriter::create(folder, &format!("slots-{:05}.{extension}", first_slot(shard)))
 }

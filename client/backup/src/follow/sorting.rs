@@ -54,6 +54,8 @@ struct Run {
 
 pub(super) struct Sorter<'a> {
     folder: &'a Folder,
+    /// Of the names of its runs.
+    extension: &'static str,
     most_bytes: usize,
     /// The next run, the bytes that were added to it, and its number.
     memory: BTreeMap<Key, Vec<u8>>,
@@ -67,9 +69,19 @@ pub(super) struct Sorter<'a> {
 }
 
 impl<'a> Sorter<'a> {
-    pub(super) fn new(folder: &'a Folder, most_bytes: usize) -> Self {
+    pub(super) fn new(folder: &'a Folder, extension: &'static str, most_bytes: usize) -> Self {
         let (memory, runs, cleared) = Default::default();
-        Sorter { folder, most_bytes, memory, bytes: 0, number: 1, runs, files: 0, cleared }
+        Sorter {
+            folder,
+            extension,
+            most_bytes,
+            memory,
+            bytes: 0,
+            number: 1,
+            runs,
+            files: 0,
+            cleared,
+        }
     }
 
     pub(super) fn push(&mut self, change: &RowChange) -> Result<()> {
@@ -125,8 +137,8 @@ impl<'a> Sorter<'a> {
     /// Writes the newest run. It has no row that was cleared so far, so it takes the newest number.
     fn add_run(&mut self, sources: Vec<(u32, Rows<'a>)>, level: u32) -> Result<()> {
         self.files += 1;
-        let mut writer =
-            PartWriter::create(self.folder, &format!("sorted-{:05}.rows", self.files))?;
+        let name = format!("sorted-{:05}.{}", self.files, self.extension);
+        let mut writer = PartWriter::create(self.folder, &name)?;
         self.merge(sources, &mut |key, value| writer.push(key.marked_slot(), &key.bytes, value))?;
         self.runs.push(Run { number: self.number, level, file: writer.finish()?.0 });
         Ok(())
@@ -198,7 +210,7 @@ mod tests {
             let name = format!("raft-kv-sorting-{:x}", rand::random::<u64>());
             let folder = Folder::local(&std::env::temp_dir().join(name)).make().unwrap();
             let (mut rng, mut sorter) =
-                (StdRng::seed_from_u64(seed), Sorter::new(&folder, most_bytes));
+                (StdRng::seed_from_u64(seed), Sorter::new(&folder, "rows", most_bytes));
             let old = |slot| (Key { slot, is_mail: slot == 1, bytes: vec![7] }, b"old".to_vec());
             let mut wanted = BTreeMap::from_iter((0..5).map(old));
             let below = wanted.clone();

@@ -16,11 +16,20 @@ use crate::{StorageError, keys};
 /// One call reads this much of the journal, and the rest of its last record.
 const PAGE_BYTES: u64 = 4 << 20;
 
-/// A change of a slot's plugin rows or mail rows.
+/// The kinds of a slot's rows that backups hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SlotRows {
+    Plugin,
+    Mail,
+    /// A session's row has the session as its key. A separately stored outcome has its sequence number after that.
+    Sessions,
+}
+
+/// A change of a slot's rows of one kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlotChange<'a> {
     pub slot: Slot,
-    pub is_mail: bool,
+    pub kind: SlotRows,
     /// None if all those rows are deleted.
     pub key: Option<&'a [u8]>,
     /// None for a deletion.
@@ -93,15 +102,23 @@ fn offer_row(
     each: &mut dyn FnMut(SlotChange<'_>),
 ) {
     let Some(key) = stored.get(keys::DATA_PREFIX_LEN..) else { return };
-    let (slot, is_mail) = (keys::slot_in(stored), keys::is_mail(stored));
-    // No backup has the rows of first attempts, which follow the outbox.
-    let is_backed_up = keys::is_data(stored) || (is_mail && key < OUTBOX[1]);
-    if is_backed_up && slots.iter().any(|range| range.contains(slot)) {
-        each(SlotChange { slot, is_mail, key: Some(key), value });
+    let kind = if keys::is_data(stored) {
+        SlotRows::Plugin
+    } else if keys::is_session_or_outcome(stored) {
+        SlotRows::Sessions
+    } else if keys::is_mail(stored) && key < OUTBOX[1] {
+        // No backup has the rows of first attempts, which follow the outbox.
+        SlotRows::Mail
+    } else {
+        return;
+    };
+    let slot = keys::slot_in(stored);
+    if slots.iter().any(|range| range.contains(slot)) {
+        each(SlotChange { slot, kind, key: Some(key), value });
     }
 }
 
-/// Returns false if the range has only some of a slot's plugin rows or mail rows.
+/// Returns false if the range has only some of a slot's rows of one kind.
 fn offer_range(
     [start, end]: [&[u8]; 2],
     slots: &[SlotRange],
@@ -112,13 +129,15 @@ fn offer_range(
         SlotRange { start: range.start.max(first), end: range.end.min(after) }.slots()
     };
     for slot in slots.iter().flat_map(within) {
-        for (is_mail, low, high) in [
-            (false, keys::data_key(slot, &[]), keys::data_end(slot)),
-            (true, keys::mail_key(slot, &[]), keys::mail_end(slot)),
+        let [sessions, sessions_end] = keys::session_and_outcome_bounds(slot);
+        for (kind, low, high) in [
+            (SlotRows::Plugin, keys::data_key(slot, &[]), keys::data_end(slot)),
+            (SlotRows::Sessions, sessions.to_vec(), sessions_end),
+            (SlotRows::Mail, keys::mail_key(slot, &[]), keys::mail_end(slot)),
         ] {
             let (low, high) = (low.as_slice(), high.as_slice());
             if start <= low && high <= end {
-                each(SlotChange { slot, is_mail, key: None, value: None });
+                each(SlotChange { slot, kind, key: None, value: None });
             } else if start < high && low < end {
                 return false;
             }
@@ -129,7 +148,10 @@ fn offer_range(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{
+        SlotRows::{Mail, Plugin, Sessions},
+        *,
+    };
 
     const fn range(start: u32, end: u32) -> SlotRange {
         SlotRange { start: Slot(start), end: Slot(end) }
@@ -139,7 +161,7 @@ mod tests {
     fn only_the_rows_of_backups_in_the_wanted_slots_are_offered() {
         let (wanted, mut seen) = ([range(1, 3)], Vec::new());
         let mut each = |change: SlotChange<'_>| {
-            seen.push((change.slot.0, change.is_mail, change.key.map(|key| key[0])));
+            seen.push((change.slot.0, change.kind, change.key.map(|key| key[0])));
         };
         for stored in [
             keys::data_key(Slot(0), b"x"),
@@ -147,6 +169,8 @@ mod tests {
             keys::mail_key(Slot(2), b"o"),
             keys::mail_key(Slot(2), b"t"),
             keys::session_key((Slot(1), 7)).to_vec(),
+            keys::outcome_key((Slot(2), 7), 1).to_vec(),
+            keys::transaction_key(Slot(1), b"l"),
         ] {
             offer_row((&stored[..], None), &wanted, &mut each);
         }
@@ -155,8 +179,10 @@ mod tests {
         let (low, high) = (keys::data_prefix(Slot(2)), keys::data_end(Slot(2)));
         assert!(offer_range([&low[..], &high[..]], &wanted, &mut each));
         assert!(!offer_range([&keys::data_key(Slot(2), b"k")[..], &high[..]], &wanted, &mut each));
-        assert_eq!(seen[..2], [(1, false, Some(b'k')), (2, true, Some(b'o'))]);
-        assert_eq!(seen[2..], [(1, false, None), (1, true, None), (2, false, None)]);
+        assert_eq!(seen[..2], [(1, Plugin, Some(b'k')), (2, Mail, Some(b'o'))]);
+        assert_eq!(seen[2..4], [(1, Sessions, Some(0)), (2, Sessions, Some(0))]);
+        assert_eq!(seen[4..7], [(1, Plugin, None), (1, Sessions, None), (1, Mail, None)]);
+        assert_eq!(seen[7..], [(2, Plugin, None)]);
     }
 
     #[test]

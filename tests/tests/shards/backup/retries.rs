@@ -1,13 +1,20 @@
 //! A write that is retried across a restore takes effect once.
 
 use raft_kv_backup::Stage;
+use raft_kv_client::RaftKVClient;
 use raft_kv_tests::{Node, NodeOptions, cli};
 use serde_json::json;
 
 use super::Watched;
 
+/// Stores the values that the writes return.
+pub(crate) async fn put_long_values(client: &RaftKVClient) {
+    client.put("{1}long", "v".repeat(1000)).await.unwrap();
+    client.put("{2}longer", "v".repeat(20_000)).await.unwrap();
+}
+
 /// Sends each kind of write that has an id, and returns the answers.
-fn write(node: &Node, keyspace: &str) -> Vec<(u16, String)> {
+pub(crate) fn write(node: &Node, keyspace: &str) -> Vec<(u16, String)> {
     let add = |key| json!({ "increment": { "key": key, "by": 100 } });
     let across = json!({ "operations": (["a", "b", "c", "d"].map(add)) });
     // An outcome is stored in its session's row, beside it, or not at all, by its length.
@@ -27,7 +34,7 @@ fn write(node: &Node, keyspace: &str) -> Vec<(u16, String)> {
     requests.map(send).into()
 }
 
-async fn counts(node: &Node, keyspace: &str) -> Vec<Option<String>> {
+pub(crate) async fn counts(node: &Node, keyspace: &str) -> Vec<Option<String>> {
     let (client, mut counts) = (node.client().await.keyspace(keyspace), Vec::new());
     for key in ["key", "session", "a", "d", "{1}apart", "{2}unkept"] {
         let value = client.get(key).await.unwrap();
@@ -46,8 +53,7 @@ async fn a_retry_gets_its_first_answer_if_the_backup_has_its_effect_and_runs_if_
         let ran = cli::run(&node.endpoint(), words.split(' '));
         assert_eq!(ran.code, 0, "{words}: {ran:?}");
     };
-    client.put("{1}long", "v".repeat(1000)).await.unwrap();
-    client.put("{2}longer", "v".repeat(20_000)).await.unwrap();
+    put_long_values(&client).await;
     write(&old, "default");
     let (answers, once) = (write(&old, "default"), vec![Some("100".to_owned()); 6]);
     assert!(answers[..4].iter().all(|(status, _)| *status == 200), "{answers:?}");

@@ -17,7 +17,10 @@ use super::{
     oracle::{reshape, write},
     run, word_after,
 };
-use crate::support::{OVER_WITHIN, four_nodes};
+use crate::{
+    backup::retries,
+    support::{OVER_WITHIN, four_nodes},
+};
 
 /// The command, which is killed when this is dropped.
 struct Follower(Child);
@@ -51,6 +54,14 @@ async fn copied(client: &RaftKVClient, folder: &Path) -> u64 {
         chains(folder).await.last()?.followed_unix_ms.filter(|until| *until > now)
     })
     .await
+}
+
+/// Restores a copy as it was at a time into a client's keyspace.
+async fn restore_at(folder: &Path, unix_ms: u64, target: &RaftKVClient) {
+    let (work, options) = (tempfile::tempdir().unwrap(), Options::new());
+    let copy = Followed::find(folder, &options).await.unwrap().unwrap();
+    copy.back_up(Before::UnixMs(unix_ms), work.path(), &options).await.unwrap();
+    Box::pin(raft_kv_backup::restore(target, work.path(), &options)).await.unwrap();
 }
 
 /// The files of a chain's changes, the oldest first.
@@ -242,4 +253,33 @@ async fn a_gap_begins_a_new_backup_and_the_old_one_is_deleted_in_time() {
     drop(follower);
     run(&node, "restore ~/copy --before now --keyspace copy --work-dir ~/work", 0);
     assert_eq!(client.keyspace("copy").get("key").await.unwrap().unwrap(), "purged");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_is_retried_across_the_restore_of_a_copy_takes_effect_once() {
+    let node = NodeOptions::new().shards(2).start();
+    let client = node.client().await;
+    let follow =
+        |name| Follower::start(&node.endpoint(), &node.folder().join(name), "--keyspace default");
+    let caught_up = async |name: &str| copied(&client, &node.folder().join(name)).await;
+    retries::put_long_values(&client).await;
+    mark(&client).await;
+    // One copy has the outcomes in its changes, and the other in the backup below its changes.
+    let early = follow("early");
+    caught_up("early").await;
+    let answers = retries::write(&node, "default");
+    assert!(answers[..4].iter().all(|(status, _)| *status == 200), "{answers:?}");
+    let late = follow("late");
+    caught_up("late").await;
+    client.put("key-after", "").await.unwrap();
+    // This writes the sessions' rows again, without the outcomes that are stored beside them.
+    let retried = retries::write(&node, "default");
+    let times = tokio::join!(caught_up("early"), caught_up("late"));
+    drop((early, late));
+
+    for (name, unix_ms) in [("early", times.0), ("late", times.1)] {
+        restore_at(&node.folder().join(name), unix_ms, &client.keyspace(name)).await;
+        assert_eq!(retries::write(&node, name)[..4], retried[..4], "{name}");
+        assert_eq!(retries::counts(&node, name).await, vec![Some("100".to_owned()); 6], "{name}");
+    }
 }

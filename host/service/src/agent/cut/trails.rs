@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
-use raft_kv_engine::PluginLabel;
+use raft_kv_engine::{ChangedSessions, PluginLabel};
 use raft_kv_proto::{
     message,
     rows::{BLOCK_BYTES, ROW_OVERHEAD},
@@ -20,8 +20,8 @@ use raft_kv_proto::{
 };
 use raft_kv_sandbox::ModuleHash;
 use raft_kv_storage::{
-    ApplyState, JournalPlace, Phase, ShardDescriptor, Slot, SlotChange, SlotRange, StorageError,
-    flattened, without,
+    ApplyState, JournalPlace, Phase, ShardDescriptor, Slot, SlotChange, SlotRange, SlotRows,
+    StorageError, flattened, without,
 };
 
 use super::{Cuts, ranges_in};
@@ -117,12 +117,13 @@ impl Cuts {
             return Err(StorageError::History("the follower's mark is no longer kept".to_owned()));
         };
         let (mut changes, mut block, mut bytes) = (Vec::new(), Vec::new(), 0);
-        let mut each = |change: SlotChange<'_>| {
-            let SlotChange { slot, is_mail, key, value } = change;
+        let mut send = |change: SlotChange<'_>| {
+            let SlotChange { slot, kind, key, value } = change;
             bytes += ROW_OVERHEAD + key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len);
             block.push(message!(v1::RowChange {
                 slot: to.relative(slot),
-                is_mail,
+                is_mail: kind == SlotRows::Mail,
+                is_outcome: kind == SlotRows::Sessions,
                 key: key.map(Bytes::copy_from_slice),
                 value: value.map(Bytes::copy_from_slice),
             }));
@@ -131,9 +132,24 @@ impl Cuts {
                 bytes = 0;
             }
         };
+        let mut sessions = ChangedSessions::default();
+        let mut each = |change: SlotChange<'_>| {
+            if change.kind == SlotRows::Sessions {
+                sessions.note(change);
+            }
+            // Most outcomes are acknowledged within the page, so only those that are left at its end are sent.
+            if change.kind != SlotRows::Sessions || change.key.is_none() {
+                send(change);
+            }
+        };
         let (begin, end) = (from.place.offset, to.place.offset);
         let (history, slots) = (self.machine.storage().history(), to.absolute(&order.slot_bounds));
         let next = history.read_stretch(begin + order.read_bytes..end, &slots, &mut each)?;
+        let (table, id) = (self.routing.table(), KeyspaceId(to.mark.keyspace));
+        let ahead_ms = |slot: Slot| table.owner(id, slot).map_or(0, |route| route.session_ahead_ms);
+        sessions.offer(ahead_ms, |slot, key, value| {
+            send(SlotChange { slot, kind: SlotRows::Sessions, key: Some(key), value: Some(value) });
+        })?;
         changes.push(encoded(block));
         let read_bytes = (next < end).then_some(next - begin);
         Ok(PastReport { changes, read_bytes, ..PastReport::default() })
