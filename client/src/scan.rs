@@ -96,6 +96,7 @@ impl Scan {
             }),
             cluster: self.cluster,
             state: State::Closed,
+            resume_token: None,
         }
     }
 }
@@ -128,6 +129,7 @@ pub struct ScanPages {
     /// Pairs that may still be given; `None` if there is no limit.
     remaining: Option<u64>,
     state: State,
+    resume_token: Option<String>,
 }
 
 enum State {
@@ -181,6 +183,11 @@ impl ScanPages {
         }
     }
 
+    /// The token for the events after a scan of one moment, from its first page on.
+    pub fn resume_token(&self) -> Option<&str> {
+        self.resume_token.as_deref()
+    }
+
     /// Opens a call for the rest of the scan.
     async fn open(&mut self) -> Result<Call> {
         self.request.limit = self.remaining.unwrap_or(0);
@@ -197,7 +204,10 @@ impl ScanPages {
 
     /// Notes where a page ends, and truncates it to the remaining limit.
     fn take(&mut self, page: ScanResponse) -> Result<Vec<v1::KeyValue>> {
-        let ScanResponse { mut pairs, cursor, state, .. } = page;
+        let ScanResponse { mut pairs, cursor, state, resume_token, .. } = page;
+        if !resume_token.is_empty() {
+            self.resume_token = Some(resume_token);
+        }
         if !state.is_empty() {
             self.request.state = state;
         } else if self.request.one_moment && self.request.state.is_empty() {

@@ -131,6 +131,12 @@ impl Export {
         Ok(Some(lines))
     }
 
+    /// The token from which a watch of the prefix gets exactly the events that the export lacks. None before the first
+    /// call of [`Export::next_lines`], and if the keyspace keeps no events.
+    pub fn resume_token(&self) -> Option<&str> {
+        self.pages.resume_token()
+    }
+
     async fn next_page(&mut self) -> Result<Option<Vec<KeyValue>>> {
         let mut patience = Patience::new(&self.options);
         loop {

@@ -18,7 +18,7 @@ use super::{
     CallOptions, Consistency, LocalNode, Moments, Once, Request, RequestKind, RequestTerms,
     ServiceError, WriteOptions, admission::Admission, router::RequestRouter, routing::Routing,
 };
-use crate::metrics::OperationKind;
+use crate::{metrics::OperationKind, watch::Issuer};
 
 pub use atomic::{AtomicReply, AtomicRequest, AtomicTransaction, Compare, Condition};
 pub use batch::{KvKind, Operation, OperationReply};
@@ -103,6 +103,7 @@ pub struct KvFront {
     admission: Arc<Admission>,
     router: Arc<RequestRouter>,
     moments: Arc<Moments>,
+    issuer: Issuer,
 }
 
 impl KvFront {
@@ -113,6 +114,7 @@ impl KvFront {
             admission: Arc::clone(&router.admission),
             router,
             moments,
+            issuer: Issuer::new(&node.info.cluster_id),
         }
     }
 

@@ -151,6 +151,7 @@ pub(crate) fn position_of(reader: &ShardReader) -> ReadPosition {
         last_write: any,
         last_joint_write: joint,
         last_part: part,
+        shown_index: reader.shard().shown_index(reader.state().applied.index),
     }
 }
 

@@ -44,7 +44,7 @@ use super::{
 use cursor::{Cursor, overlap};
 use hub::Hub;
 use sources::{Sources, shard_ranges};
-use token::Issuer;
+pub(crate) use token::Issuer;
 
 pub use raft_kv_plugin_kv::protocol::EventKind;
 pub use watcher::{WatchBatch, WatchEvent, Watcher};

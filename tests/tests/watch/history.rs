@@ -183,6 +183,33 @@ fn the_token_of_an_export_of_a_moment_gives_the_events_after_that() {
     assert_eq!(seen, Vec::from_iter((0..8).map(|number| format!("put\tk{number}\tnew"))));
 }
 
+#[test]
+fn the_token_of_a_plain_export_gives_exactly_the_later_events() {
+    let node = options().start();
+    run(&node, "keyspace create shop --shards 2");
+    let in_shop = |line: &str| run(&node, &format!("--keyspace shop {line}"));
+    // The second prefix lies in one slot.
+    for (prefix, output) in [("k", "text"), ("{tag}", "json")] {
+        let put_all =
+            |value: &str| (0..8).for_each(|n| drop(in_shop(&format!("put {prefix}{n} {value}"))));
+        put_all("old");
+        let line = format!("--keyspace shop export {prefix} --output {output}");
+        let exported = cli::run(&node.endpoint(), line.split(' '));
+        assert_eq!(exported.json().len(), 8, "{exported:?}");
+        let token = if output == "json" {
+            let said: serde_json::Value = exported.stderr.parse().unwrap();
+            said["resume_token"].as_str().unwrap().to_owned()
+        } else {
+            exported.stderr.split_once("--resume ").unwrap().1.trim().to_owned()
+        };
+        put_all("new");
+        let seen = in_shop(&format!("watch {prefix} --prefix --count 8 --resume {token}"));
+        let mut seen = Vec::from_iter(seen.lines());
+        seen.sort_unstable();
+        assert_eq!(seen, Vec::from_iter((0..8).map(|n| format!("put\t{prefix}{n}\tnew"))));
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn without_history_a_token_holds_through_any_node_until_every_replica_has_restarted() {
     let mut cluster = ClusterOptions::new().node(without_history()).start();

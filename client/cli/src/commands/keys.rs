@@ -17,7 +17,7 @@ use super::etcd::{
 };
 use crate::{
     Failure, Printer, Remote, Result,
-    args::{Export, Import},
+    args::{Export, Import, Output},
     etcd,
 };
 
@@ -33,6 +33,18 @@ pub async fn export(remote: &Remote, printer: &mut Printer, export: Export) -> R
     let mut export = backup::Export::new(&client, prefix.into(), &options);
     while let Some(lines) = export.next_lines().await? {
         print_lines(printer, &lines)?;
+    }
+    finish_export(printer, export.resume_token())
+}
+
+/// Gives the token for the later events on stderr, once all lines of an export are written.
+pub(super) fn finish_export(printer: &mut Printer, token: Option<&str>) -> Result {
+    printer.out.flush()?;
+    if let Some(token) = token {
+        printer.progress.note(&match printer.output {
+            Output::Text => format!("a watch continues from there with --resume {token}"),
+            Output::Json => json!({ "resume_token": token }).to_string(),
+        });
     }
     Ok(())
 }

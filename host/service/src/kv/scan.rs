@@ -119,6 +119,8 @@ pub struct Scanner {
     parts: Vec<Part>,
     /// Names the snapshots; empty in a stale scan.
     state: Bytes,
+    /// Empty unless the scan is of one moment, and continues no other.
+    resume_token: String,
     left: u64,
     counting: ScanCounting,
 }
@@ -164,6 +166,12 @@ impl Scanner {
     /// Names the state that a linearizable scan reads, for another scan that continues it.
     pub fn state(&self) -> Bytes {
         self.state.clone()
+    }
+
+    /// The token from which a watch gets exactly the events after a scan of one moment; empty if there is none. Like
+    /// the state, it is settled by the first page.
+    pub fn resume_token(&self) -> &str {
+        &self.resume_token
     }
 
     /// The first page of [`KvFront::scan_here`], which tells the other node whether it can use the rest.
@@ -290,8 +298,8 @@ impl KvFront {
         counting.start_step();
         let opened = self.open_parts(&request, &mut counting).await;
         counting.end_step(&self.admission, opened.as_ref().err());
-        let (parts, state) = opened?;
-        Ok(Scanner { request, parts, state, left, counting })
+        let (parts, state, resume_token) = opened?;
+        Ok(Scanner { request, parts, state, resume_token, left, counting })
     }
 
     /// Runs the next page of a scan where it does not hold others up. An empty page either ends the
@@ -328,7 +336,7 @@ impl KvFront {
                 }
                 // Release the old parts' budget, which the new ones wait for.
                 scanner.parts.clear();
-                (scanner.parts, scanner.state) =
+                (scanner.parts, scanner.state, scanner.resume_token) =
                     self.open_parts(&scanner.request, &mut scanner.counting).await?;
                 continue;
             }
@@ -377,7 +385,8 @@ impl KvFront {
         let answers = self.admission.answers.for_one_answer();
         let parts = vec![Part::here(&request, vec![local], &answers)];
         // The node that asked counts the scan.
-        Ok(Scanner { request, parts, state: Bytes::new(), left, counting: ScanCounting::default() })
+        let (state, resume_token, counting) = Default::default();
+        Ok(Scanner { request, parts, state, resume_token, left, counting })
     }
 
     /// The next page of [`Self::scan_here`]. The requesting node handles the retry if the snapshot

@@ -30,10 +30,10 @@ fn cursor_of(token: &ResumeToken, wanted: SlotRange) -> Option<Cursor> {
 }
 
 /// Writes and reads the tokens of one cluster.
-pub(super) struct Issuer(u64);
+pub(crate) struct Issuer(u64);
 
 impl Issuer {
-    pub(super) fn new(cluster_id: &str) -> Self {
+    pub(crate) fn new(cluster_id: &str) -> Self {
         Issuer(ResumeToken::cluster_of(cluster_id))
     }
 
@@ -46,6 +46,20 @@ impl Issuer {
         let parts = cursor.parts().flat_map(numbers).collect();
         let token = ResumeToken { cluster: self.0, keyspace: keyspace.0, first_slot, parts };
         URL_SAFE_NO_PAD.encode(token.to_bytes())
+    }
+
+    /// The token for the events after a state of contiguous slots, each with its shard's last shown index.
+    pub(crate) fn after(
+        &self,
+        slots: impl Iterator<Item = (Slot, u64)>,
+        keyspace: KeyspaceId,
+    ) -> String {
+        let mut cursor = Cursor::default();
+        for (start, index) in slots {
+            let next = Position { index: index.saturating_add(1), place: 0 };
+            cursor.raise(SlotRange { start, end: Slot(start.0 + 1) }, next);
+        }
+        self.write(&cursor, keyspace)
     }
 
     /// A token's positions in the slots of a watch.

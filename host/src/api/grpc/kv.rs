@@ -185,6 +185,7 @@ async fn run_scan(
         let mut response = scan_response(page, &scanner);
         if std::mem::take(&mut is_first) {
             response.state = scanner.state();
+            scanner.resume_token().clone_into(&mut response.resume_token);
         }
         match pages.send_timeout((response, share), silence).await {
             Ok(()) if scanner.is_done() => return Ok(()),

@@ -10,7 +10,7 @@ use raft_kv_text::rfc3339_millis;
 
 use crate::{
     Failure, Printer, Result,
-    commands::keys::print_lines,
+    commands::keys::{finish_export, print_lines},
     sorter::{Sorted, Sorter},
 };
 
@@ -68,9 +68,6 @@ pub async fn export_before(
     moment.close().await;
     let (mut rows, token, mut export) = (read?, token?, ExportLines::default());
     printer.note(&format!("exporting the state at {}", rfc3339_millis(unix_ms)));
-    if let Some(token) = token {
-        printer.note(&format!("a watch continues from there with --resume {token}"));
-    }
     let mut lines = Vec::new();
     while let Some((key, row)) = rows.pop()? {
         let live = live_value(&row, unix_ms)?.expect("only live values are sorted");
@@ -84,7 +81,8 @@ pub async fn export_before(
         lines.clear();
     }
     export.finish(&mut lines, unix_ms);
-    print_lines(printer, &lines)
+    print_lines(printer, &lines)?;
+    finish_export(printer, token.as_deref())
 }
 
 async fn live_rows(printer: &Printer, moment: &Moment<'_>, prefix: &[u8]) -> Result<Sorted> {

@@ -14,7 +14,7 @@ use raft_kv_proto::{
     v1::{ReadPosition, ScanShardRequest},
 };
 use raft_kv_storage::Slot;
-use raft_kv_topology::Keyspace;
+use raft_kv_topology::{EventMode, Keyspace};
 use raft_lite::{GroupId, Rejection, RequestError};
 
 use super::{KvFront, LocalScan, Part, ScanRequest, Source, deadlines::Deadlines};
@@ -29,6 +29,9 @@ use crate::{
 
 /// A shard and those of its slots that are scanned.
 type Routed = (Arc<ShardRoute>, Vec<Slot>);
+
+/// The parts of a scan, their state, and their resume token.
+type Opened = (Vec<Part>, Bytes, String);
 
 /// The snapshot of a local replica.
 pub(super) struct Snapshot {
@@ -55,12 +58,12 @@ impl Part {
 }
 
 impl KvFront {
-    /// Takes snapshots of all scanned shards, and gives their state too. Retries if a shard changes meanwhile.
+    /// Takes snapshots of all scanned shards. Retries if a shard changes meanwhile.
     pub(super) async fn open_parts(
         &self,
         request: &ScanRequest,
         counting: &mut ScanCounting,
-    ) -> Result<(Vec<Part>, Bytes), ServiceError> {
+    ) -> Result<Opened, ServiceError> {
         let deadline = Instant::now() + self.admission.limits.timeout;
         self.admission.answers.room(deadline).await?;
         let mut pauses = backoff();
@@ -79,7 +82,7 @@ impl KvFront {
         request: &ScanRequest,
         counting: &mut ScanCounting,
         deadline: Instant,
-    ) -> Result<(Vec<Part>, Bytes), ServiceError> {
+    ) -> Result<Opened, ServiceError> {
         let agreement =
             if request.one_moment { Agreement::AllWrites } else { Agreement::Transactions };
         let (mut search, mut keeps_time) = (self.moments.search(request.keyspace, deadline), false);
@@ -89,7 +92,7 @@ impl KvFront {
             search.begin(routes.iter().map(|(route, _)| route), agreement);
             let parts = self.open_each(&routes, request, keeps_time).await?;
             if request.consistency == Consistency::Stale {
-                return Ok((parts, Bytes::new()));
+                return Ok((parts, Bytes::new(), String::new()));
             }
             let positions = Vec::from_iter(parts.iter().flat_map(|part| &part.positions).copied());
             if request.one_moment && positions.len() < routes.len() {
@@ -99,19 +102,41 @@ impl KvFront {
             }
             if !request.state.is_empty() {
                 return match continues(&request.state, &positions, agreement) {
-                    true => Ok((parts, request.state.clone())),
+                    true => Ok((parts, request.state.clone(), String::new())),
                     false => Err(lost_state(agreement)),
                 };
             }
             let has_one_slot = matches!(&routes[..], [(_, slots)] if slots.len() == 1);
             if has_one_slot || search.accepts(&positions) {
-                return Ok((parts, state_of(&positions)));
+                let token = self.resume_token(request, &routes, &positions)?;
+                return Ok((parts, state_of(&positions), token));
             }
             drop(parts);
             search.prepare_retry().await?;
             // The entry that advances a shard's time would wait for the end of a pause.
             keeps_time = request.one_moment;
         }
+    }
+
+    /// The token for the events after the snapshots of one moment. It is empty for other scans, and without events.
+    fn resume_token(
+        &self,
+        request: &ScanRequest,
+        routes: &[Routed],
+        positions: &[ReadPosition],
+    ) -> Result<String, ServiceError> {
+        let id = request.keyspace;
+        if !request.one_moment || self.routing.table().keyspace(id)?.events == EventMode::Off {
+            return Ok(String::new());
+        }
+        let shown = BTreeMap::from_iter(positions.iter().map(|at| (at.group, at.shown_index)));
+        let mut indexes = Vec::new();
+        for (route, slots) in routes {
+            let lost = || ServiceError::Internal("a scan lacks a shard's position".to_owned());
+            let index = *shown.get(&route.group.0).ok_or_else(lost)?;
+            indexes.extend(slots.iter().map(|slot| (*slot, index)));
+        }
+        Ok(self.issuer.after(indexes.into_iter(), id))
     }
 
     async fn open_each(
