@@ -8,12 +8,14 @@ use std::{
     net::TcpListener,
     process::{Command, Stdio},
     thread,
+    time::Duration,
 };
 
 use raft_kv_sdk::http::Response;
 use raft_kv_tests::{
     MockEndpoint, Node, NodeOptions, binary,
     cli::{self, Ran},
+    eventually,
     prefix::{Sequence, check_prefix},
 };
 use serde_json::Value;
@@ -31,11 +33,12 @@ const ROWS: &str = "slots-00000.rows";
 fn backups_are_kept_encrypted_and_restored_in_s3_and_in_folders() {
     type Case = fn(&User<'_>, &str);
     let (store, both) = (&Store::start(), &[BUCKET, ""][..]);
-    let cases: [(&str, Case, &[&str]); 6] = [
+    let cases: [(&str, Case, &[&str]); 7] = [
         ("schedule", scheduled_backups_restore_a_prefix_of_the_writes, both),
         ("retention", retention_deletes_only_its_own_backups, both),
         ("rivals", jobs_at_once_leave_an_intact_backup, both),
         ("secret", only_reading_an_encrypted_backup_needs_the_secret_key, both),
+        ("follow", a_followed_copy_restores_each_time_in_another_cluster, &[BUCKET]),
         ("others", stores_other_than_amazons_work_or_the_error_names_the_setting, &[BUCKET]),
         ("faults", a_failed_backup_says_why_and_changes_nothing, &[BUCKET]),
     ];
@@ -65,6 +68,39 @@ async fn scheduled_backups_restore_a_prefix_of_the_writes(user: &User<'_>, place
         let name = format!("copy{number}");
         user.ok(&format!("restore {path} --keyspace {name}"));
         assert!(check_prefix(&[client.keyspace(&name)]).await.unwrap() >= least);
+    }
+}
+
+#[tokio::main]
+async fn a_followed_copy_restores_each_time_in_another_cluster(user: &User<'_>, place: &str) {
+    let (client, limit) = (user.node.client().await, Duration::from_secs(60));
+    let mark = async || {
+        eventually("a moment", limit, async || client.admin().mark_history(None).await.ok()).await
+    };
+    let put_and_copy = async |colour: &'static str| {
+        client.put("colour", colour).await.unwrap();
+        let now = mark().await;
+        eventually("the copy to catch up", limit, async || {
+            let listed = run(&mut user.command(&format!("backup list {place}"))).json();
+            listed.iter().filter_map(|one| one["followed_unix_ms"].as_u64()).find(|at| *at > now)
+        })
+        .await;
+    };
+    mark().await;
+    let follower = Running(user.command(&format!("backup follow {place}")).spawn().unwrap());
+    // The backup may have the first colour, and only the changes have the others.
+    put_and_copy("green").await;
+    put_and_copy("red").await;
+    let between = stdout_of(Command::new("date").arg("+%FT%T.%N%:z"));
+    put_and_copy("blue").await;
+    drop(follower);
+    user.ok(&format!("backup verify {place}"));
+
+    let new = Node::start();
+    for (time, colour) in [(between.as_str(), "red"), ("now", "blue")] {
+        let there = format!("--endpoints {} --keyspace {colour}", new.endpoint());
+        user.ok(&format!("restore {place} --before {time} {there}"));
+        assert_eq!(user.ok(&format!("get colour {there}"))["value"], colour);
     }
 }
 

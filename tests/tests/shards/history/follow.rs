@@ -5,15 +5,19 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::{Child, Command},
+    time::UNIX_EPOCH,
 };
 
 use raft_kv_backup::{Error, Followed, Listed, Manifest, Options, State};
 use raft_kv_client::{Before, Error as ClientError, NewKeyspace, RaftKVClient};
-use raft_kv_tests::{Metrics, NodeOptions, binary, eventually, generator};
+use raft_kv_tests::{
+    ClusterOptions, Metrics, NodeOptions, binary, eventually, generator,
+    prefix::{Sequence, check_prefix},
+};
 use rand::{SeedableRng, rngs::StdRng};
 
 use super::{
-    backup_before, mark,
+    backup_before, mark, open_shop,
     oracle::{reshape, write},
     run, word_after,
 };
@@ -281,5 +285,79 @@ async fn a_write_that_is_retried_across_the_restore_of_a_copy_takes_effect_once(
         restore_at(&node.folder().join(name), unix_ms, &client.keyspace(name)).await;
         assert_eq!(retries::write(&node, name)[..4], retried[..4], "{name}");
         assert_eq!(retries::counts(&node, name).await, vec![Some("100".to_owned()); 6], "{name}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reported_time_has_every_earlier_write_although_the_leader_is_cut_off_and_returns() {
+    let cluster = ClusterOptions::new().node(NodeOptions::new().shards(1)).proxies().start();
+    cluster.stop_balancer();
+    let leader = cluster.leader_of("shard_0").await;
+    let other = cluster.node((leader + 1) % 3);
+    let (client, folder) = (other.client().await, other.folder().join("copy"));
+    mark(&client).await;
+    let follower = Follower::start(&other.endpoint(), &folder, "--keyspace default");
+    let (writes, is_over) = (Sequence::start(vec![client.clone()]), Cell::new(false));
+    // Each write, with a time at which it had been acknowledged.
+    let note_writes = async {
+        let mut noted = Vec::new();
+        while !is_over.get() {
+            let number = writes.advance(1).await;
+            noted.push((number, UNIX_EPOCH.elapsed().unwrap().as_millis() as u64));
+        }
+        noted
+    };
+    let story = async {
+        let next_time = async || {
+            writes.advance(20).await;
+            copied(&client, &folder).await
+        };
+        let before = next_time().await;
+        cluster.isolate(leader);
+        let during = next_time().await;
+        cluster.heal();
+        cluster.wait_for_connections();
+        let after = next_time().await;
+        is_over.set(true);
+        [before, during, after]
+    };
+    let (noted, times) = tokio::join!(note_writes, story);
+    drop(follower);
+    writes.stop().await;
+
+    for unix_ms in times {
+        let target = client.keyspace(format!("at{unix_ms}").as_str());
+        restore_at(&folder, unix_ms, &target).await;
+        let (least, _) = *noted.iter().rfind(|(_, at_ms)| *at_ms < unix_ms).unwrap();
+        let last = check_prefix(&[target]).await.unwrap();
+        assert!(last >= least, "at {unix_ms}, write {least} was acknowledged; the copy has {last}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_has_the_plugin_and_the_layout_of_each_time_around_an_activation() {
+    let [node, new] = [(); 2].map(|()| NodeOptions::new().shards(1).start());
+    let (shop, folder) = (open_shop(&node.client().await).await, node.folder().join("copy"));
+    shop.apply("seat", "25").await.unwrap();
+    mark(&shop).await;
+    let follower = Follower::start(&node.endpoint(), &folder, "--keyspace shop");
+    let before = copied(&shop, &folder).await;
+    run(&node, "--keyspace shop plugin activate prices 0.2.0", 0);
+    let after = copied(&shop, &folder).await;
+    drop(follower);
+    assert_eq!(chains(&folder).await.len(), 1, "the changes have the module and the migration");
+
+    // The other cluster has neither module.
+    for (name, unix_ms, version, price) in
+        [("before", before, "0.1.0", "25"), ("after", after, "0.2.0", "2500")]
+    {
+        let target = new.client().await.keyspace(name);
+        restore_at(&folder, unix_ms, &target).await;
+        assert_eq!(target.query("seat", "?").await.unwrap(), price);
+        let restored = backup_before(&target, mark(&target).await).await.unwrap();
+        assert_eq!(
+            Vec::from_iter(restored.plugins.iter().map(|it| it.version.as_str())),
+            [version]
+        );
     }
 }
