@@ -326,7 +326,7 @@ async fn a_reported_time_has_every_earlier_write_although_the_leader_is_cut_off_
     writes.stop().await;
 
     for unix_ms in times {
-        let target = client.keyspace(format!("at{unix_ms}").as_str());
+        let target = client.keyspace(format!("at{unix_ms}"));
         restore_at(&folder, unix_ms, &target).await;
         let (least, _) = *noted.iter().rfind(|(_, at_ms)| *at_ms < unix_ms).unwrap();
         let last = check_prefix(&[target]).await.unwrap();
