@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use raft_kv_proto::{Token, message, v1};
-use raft_kv_tls::{ClientTls, Connector};
+use raft_kv_tls::{ClientTls, Connector, Pipe};
 
 use crate::{
     atomic::Atomic,
@@ -61,6 +61,7 @@ pub struct ClientBuilder {
     tls: Option<ClientTls>,
     on_retry: OnRetry,
     compare_timeout: Option<Duration>,
+    pipe: Option<Arc<dyn Pipe>>,
 }
 
 impl ClientBuilder {
@@ -160,7 +161,10 @@ impl ClientBuilder {
             }
             tls => tls,
         };
-        let mut connector = Connector::new(tls, self.connect_timeout);
+        let mut connector = match self.pipe {
+            Some(pipe) => Connector::in_process(pipe),
+            None => Connector::new(tls, self.connect_timeout),
+        };
         if let Some(timeout) = self.lookup_timeout {
             connector = connector.lookup_timeout(timeout);
         }
@@ -184,6 +188,16 @@ impl RaftKVClient {
         Self::builder().endpoints(endpoints).connect().await
     }
 
+    /// A client of the node in this process. It opens no socket, so that node has to forward its requests.
+    ///
+    /// # Errors
+    /// As [`ClientBuilder::connect`].
+    #[doc(hidden)]
+    pub async fn in_process(pipe: Arc<dyn Pipe>) -> Result<Self> {
+        let builder = Self::builder().endpoints("this-node:1").direct(false);
+        ClientBuilder { pipe: Some(pipe), ..builder }.connect().await
+    }
+
     /// A builder without endpoints and with the default timeouts.
     pub fn builder() -> ClientBuilder {
         ClientBuilder {
@@ -197,6 +211,7 @@ impl RaftKVClient {
             tls: None,
             on_retry: OnRetry::default(),
             compare_timeout: None,
+            pipe: None,
         }
     }
 

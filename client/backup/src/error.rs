@@ -40,6 +40,14 @@ pub enum Error {
     /// The cluster, or the base of an incremental backup, does not meet a precondition.
     #[error("{0}")]
     Refused(String),
+    /// A moment is larger than [`FromHistory::max_bytes`](crate::FromHistory::max_bytes).
+    #[error("the moment has {bytes} bytes, and its work folder has room for {max_bytes}")]
+    TooLarge {
+        /// The bytes of its rows.
+        bytes: u64,
+        /// The limit.
+        max_bytes: u64,
+    },
     /// The shards could not be read at one moment within [`Options::patience`](crate::Options::patience).
     #[error("the backup cannot be one moment: {0}")]
     NotOneMoment(String),

@@ -83,5 +83,7 @@ pub use set::{
     Restored, SetRestore, compare_all, confine_roles, create_all, is_set, read_users, restore_all,
     restore_auth, restore_users, verify_all,
 };
+#[doc(hidden)]
+pub use verify::read_manifest;
 pub use verify::{compare, verify};
 pub use writer::{PartWriter, Writer};

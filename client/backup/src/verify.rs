@@ -22,6 +22,14 @@ pub async fn verify(folder: &Path, options: &Options) -> Result<Manifest> {
     Ok(verify_in(Folder::at(folder, options)?, options).await?.1)
 }
 
+/// The manifest of an unencrypted backup, without a look at its other files. It blocks.
+///
+/// # Errors
+/// If the backup is unfinished, or its manifest is damaged.
+pub fn read_manifest(folder: &Path) -> Result<Manifest> {
+    Ok(Manifest::load(&Folder::at(folder, &Options::new())?)?.1)
+}
+
 /// [`verify`], with the result of [`Manifest::load`].
 pub(crate) async fn verify_in(folder: Folder, options: &Options) -> Result<(Folder, Manifest)> {
     let options = options.clone();

@@ -12,7 +12,7 @@ use std::{
 
 use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, ClientConnection, pki_types::ServerName};
-use tokio::{net::TcpStream, time::timeout};
+use tokio::{io::DuplexStream, net::TcpStream, time::timeout};
 use tokio_rustls::TlsConnector;
 use tonic::transport::{self, Channel, Endpoint, Uri};
 use tower::Service;
@@ -131,6 +131,14 @@ pub struct Connector {
     /// The only address to dial, whatever the name resolves to.
     pinned: Option<SocketAddr>,
     tunnel: Option<Arc<dyn Tunnel>>,
+    pipe: Option<Arc<dyn Pipe>>,
+}
+
+/// Opens connections to a server in this process.
+#[doc(hidden)]
+pub trait Pipe: fmt::Debug + Send + Sync {
+    /// The caller's end of a new connection.
+    fn open(&self) -> DuplexStream;
 }
 
 /// Opens sockets that reach a server through another machine. TLS runs from end to end over them.
@@ -160,7 +168,14 @@ impl Connector {
     }
 
     fn with(security: Security, within: Duration) -> Self {
-        Connector { security, within, lookup_within: LOOKUP_WITHIN, pinned: None, tunnel: None }
+        let lookup_within = LOOKUP_WITHIN;
+        Connector { security, within, lookup_within, pinned: None, tunnel: None, pipe: None }
+    }
+
+    /// A connector that opens a pipe, whatever the address.
+    #[doc(hidden)]
+    pub fn in_process(pipe: Arc<dyn Pipe>) -> Self {
+        Connector { pipe: Some(pipe), ..Self::with(Security::Plain, Duration::ZERO) }
     }
 
     /// The same connector, with the sockets of a tunnel.
@@ -191,6 +206,9 @@ impl Connector {
     /// # Errors
     /// If the lookup, the connection or its handshake fails, or takes too long. Nothing was sent then.
     pub async fn stream(&self, address: &str) -> Result<Stream, TlsError> {
+        if let Some(pipe) = &self.pipe {
+            return Ok(Stream::piped(pipe.open()));
+        }
         let found = match self.pinned {
             _ if self.tunnel.is_some() => Found { addresses: Vec::new(), is_old: false },
             Some(pinned) => Found { addresses: vec![pinned], is_old: false },

@@ -41,9 +41,9 @@ pub use authority::{Authority, Holder, Issued, Validity};
 pub use cas::Trusted;
 pub use certificate::Identity;
 pub use certificates::{Certificates, Expiry, Files, Summary};
-#[doc(hidden)]
-pub use connect::Tunnel;
 pub use connect::{ClientTls, Connector};
+#[doc(hidden)]
+pub use connect::{Pipe, Tunnel};
 pub use error::TlsError;
 pub use halves::{Decryptor, Encryptor};
 #[doc(hidden)]

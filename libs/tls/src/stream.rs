@@ -7,7 +7,7 @@ use std::{
 };
 
 use tokio::{
-    io::{AsyncRead, AsyncWrite, BufReader, ReadBuf},
+    io::{AsyncRead, AsyncWrite, BufReader, DuplexStream, ReadBuf},
     net::TcpStream,
 };
 use tokio_rustls::TlsStream;
@@ -34,6 +34,8 @@ pub struct Stream(Kind);
 enum Kind {
     Plain(TcpStream),
     Encrypted(Box<TlsStream<BufReader<TcpStream>>>, Trust),
+    /// Its other end is in this process.
+    Piped(DuplexStream),
 }
 
 impl From<TcpStream> for Stream {
@@ -47,12 +49,17 @@ impl Stream {
         Stream(Kind::Encrypted(Box::new(stream), trust))
     }
 
+    pub(crate) fn piped(stream: DuplexStream) -> Self {
+        Stream(Kind::Piped(stream))
+    }
+
     /// Takes the connection apart, so that one thread can read while others write. All that was written must
     /// have been flushed.
     pub fn into_parts(self) -> (TcpStream, Option<(Decryptor, Encryptor)>) {
         let (encrypted, trust) = match self.0 {
             Kind::Plain(stream) => return (stream, None),
             Kind::Encrypted(encrypted, trust) => (*encrypted, trust),
+            Kind::Piped(_) => unreachable!("only links between nodes are taken apart"),
         };
         let (stream, session): (_, rustls::Connection) = match encrypted {
             TlsStream::Client(stream) => {
@@ -77,6 +84,7 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         match &mut self.get_mut().0 {
             Kind::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
+            Kind::Piped(stream) => Pin::new(stream).poll_read(context, buffer),
             Kind::Encrypted(stream, trust) => {
                 trust.check(context)?;
                 Pin::new(stream).poll_read(context, buffer).map_err(in_words)
@@ -93,6 +101,7 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         match &mut self.get_mut().0 {
             Kind::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
+            Kind::Piped(stream) => Pin::new(stream).poll_write(context, bytes),
             Kind::Encrypted(stream, trust) => {
                 trust.check(context)?;
                 Pin::new(stream).poll_write(context, bytes)
@@ -107,6 +116,7 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         match &mut self.get_mut().0 {
             Kind::Plain(stream) => Pin::new(stream).poll_write_vectored(context, parts),
+            Kind::Piped(stream) => Pin::new(stream).poll_write_vectored(context, parts),
             Kind::Encrypted(stream, trust) => {
                 trust.check(context)?;
                 Pin::new(stream).poll_write_vectored(context, parts)
@@ -121,6 +131,7 @@ impl AsyncWrite for Stream {
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().0 {
             Kind::Plain(stream) => Pin::new(stream).poll_flush(context),
+            Kind::Piped(stream) => Pin::new(stream).poll_flush(context),
             Kind::Encrypted(stream, _) => Pin::new(stream).poll_flush(context),
         }
     }
@@ -128,6 +139,7 @@ impl AsyncWrite for Stream {
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().0 {
             Kind::Plain(stream) => Pin::new(stream).poll_shutdown(context),
+            Kind::Piped(stream) => Pin::new(stream).poll_shutdown(context),
             Kind::Encrypted(stream, _) => Pin::new(stream).poll_shutdown(context),
         }
     }

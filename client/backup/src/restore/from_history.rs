@@ -59,12 +59,34 @@ pub struct FromHistory {
     work_dir: PathBuf,
     keyspace: Option<String>,
     followed: Option<Followed>,
+    demands: Demands,
+}
+
+/// The conditions on a moment of the cluster's history.
+#[derive(Clone, Copy, Debug, Default)]
+struct Demands {
+    exact_unix_ms: Option<u64>,
+    max_bytes: Option<u64>,
 }
 
 impl FromHistory {
     /// The last moment at or before a time. The work folder may be a URL of S3.
     pub fn new(before: Before, work_dir: impl Into<PathBuf>) -> Self {
-        FromHistory { before, work_dir: work_dir.into(), keyspace: None, followed: None }
+        let (work_dir, demands) = (work_dir.into(), Demands::default());
+        FromHistory { before, work_dir, keyspace: None, followed: None, demands }
+    }
+
+    /// The moment of the cluster's history that has exactly this time. An earlier one is refused.
+    pub fn exactly(unix_ms: u64, work_dir: impl Into<PathBuf>) -> Self {
+        let demands = Demands { exact_unix_ms: Some(unix_ms), max_bytes: None };
+        FromHistory { demands, ..Self::new(Before::UnixMs(unix_ms), work_dir) }
+    }
+
+    /// Refuses a moment of the cluster's history whose rows have more bytes, before any is written to the work
+    /// folder. The nodes read the moment once more for that.
+    pub fn max_bytes(mut self, max_bytes: u64) -> Self {
+        self.demands.max_bytes = Some(max_bytes);
+        self
     }
 
     /// Takes the moment from the keyspace that had this name at that time, instead of the client's.
@@ -168,6 +190,7 @@ struct Job<'a> {
     source: String,
     followed: Option<Followed>,
     before: Before,
+    demands: Demands,
     folder: Folder,
     options: &'a Options,
 }
@@ -186,7 +209,7 @@ impl<'a> Job<'a> {
             }
         };
         let source = copied.unwrap_or_else(|| asked.keyspace.as_ref().unwrap_or(&name).clone());
-        let before = asked.before;
+        let (before, demands) = (asked.before, asked.demands);
         check_keyspace_name(&source).map_err(Error::Invalid)?;
         let destination = Destination::of(&client, &name, options).await?;
         let admin = client.admin();
@@ -194,7 +217,7 @@ impl<'a> Job<'a> {
         let request =
             Checksum(xxh3_64(format!("{cluster} {source} {before:?} {followed:?}").as_bytes()));
         let folder = Folder::at(&asked.work_dir.join(format!("{name}.moment-{request}")), options)?;
-        Ok(Job { client, name, destination, source, followed, before, folder, options })
+        Ok(Job { client, name, destination, source, followed, before, demands, folder, options })
     }
 
     /// Has the folder hold the moment. The keyspace is not changed.
@@ -251,6 +274,20 @@ impl<'a> Job<'a> {
                  it with `raft-kv-client --keyspace NEW restore --from-keyspace {source} --before \
                  {time}`"
             )));
+        }
+        if let Some(wanted) = self.demands.exact_unix_ms.filter(|wanted| *wanted != info.unix_ms) {
+            return Err(Error::Refused(format!(
+                "the nodes that answer have no moment {} of keyspace {source}: the last one before \
+                 it is {time}",
+                rfc3339_millis(wanted)
+            )));
+        }
+        if let Some(max_bytes) = self.demands.max_bytes {
+            let digests = Box::pin(moment.digests()).await?;
+            let bytes: u64 = digests.values().map(|digest| digest.bytes).sum();
+            if bytes > max_bytes {
+                return Err(Error::TooLarge { bytes, max_bytes });
+            }
         }
         let kind = if info.is_deleted { "the deleted keyspace" } else { "keyspace" };
         self.options.notify(&format!("restoring the state of {kind} {source} at {time}"));
