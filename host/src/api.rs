@@ -23,7 +23,10 @@ use raft_kv_service::{
 };
 use tonic_health::server::HealthReporter;
 
-use crate::ingress::{Auth, Paused, ServerLimits, Throttle, audit};
+use crate::{
+    ingress::{Auth, Paused, ServerLimits, Throttle, audit},
+    restores::Restores,
+};
 use grpc::{Closing, Shortcut};
 
 pub use self::http::recode_scan_url;
@@ -46,6 +49,7 @@ pub struct Parts {
     pub plugins: Arc<PluginKeeper>,
     pub agent: NodeAgent,
     pub admin: Arc<AdminFront>,
+    pub(crate) restores: Arc<Restores>,
     pub throttle: Throttle,
     pub auth: Auth,
     pub user_feed: Arc<UserFeed>,

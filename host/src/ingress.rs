@@ -32,7 +32,7 @@ pub use auth::Auth;
 pub(crate) use auth::{AuthSetup, Pass, Standing};
 pub(crate) use batch::{Batch, MAX_BATCH_CALLS};
 pub(crate) use class::{acts_on_keyspace, is_grpc, is_plugin_service};
-pub(crate) use connection::{Claim, EtcdPort, Listener, accept};
+pub(crate) use connection::{Claim, Deputy, EtcdPort, InProcess, Listener, accept};
 pub(crate) use follow::{Cause, Followed, Follower, refused_files};
 pub(crate) use keyspace::{KeyspaceInPath, call_of};
 pub use limits::{

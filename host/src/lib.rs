@@ -16,6 +16,7 @@ mod api;
 mod ingress;
 pub mod logging;
 pub mod node;
+mod restores;
 pub mod systemd;
 
 #[doc(hidden)]

@@ -289,8 +289,8 @@ impl Node {
         let info = node_info(&config, &identity, default_plugin);
         let local = LocalNode { raft, network, machine, levels, metrics, info };
         let sources = inventory::Sources::new(&config, tenant_limits, &listener);
-        let parts =
-            Arc::new(assembly::construct(&local, copy, &config, zone, tenant_limits, sources));
+        let more = assembly::MoreSettings { zone, tenant_limits, history_time };
+        let parts = Arc::new(assembly::construct(&local, copy, &config, more, sources));
         let meta = Arc::clone(&parts.meta);
         let keep = move || disk::history::run(watched.clone(), Arc::clone(&meta), history_time);
         disk_watch.spawn(supervise("points", keep));

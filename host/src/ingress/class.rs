@@ -27,6 +27,8 @@ pub(super) struct Class {
     pub(super) fits_batch: bool,
     /// Set for the frequent calls whose answer is complete when it begins.
     pub(super) answers_once: bool,
+    /// Whether its handler calls the node in the caller's name.
+    pub(super) acts_for_caller: bool,
     pub(super) scope: Scope,
     pub(super) kind: Kind,
     pub(super) framing: Framing,
@@ -120,6 +122,7 @@ impl Class {
             takes_end_users: false,
             fits_batch: false,
             answers_once: false,
+            acts_for_caller: false,
             scope: Scope::Cluster,
             kind: Kind::Ordinary,
             framing: Framing::Bytes,
@@ -270,6 +273,11 @@ impl Class {
             }
             ("admin", Some("history/preview")) if !is_read => {
                 traced("/admin/{call}").role_in_keyspace(Role::Backup).audited(Audit::Change)
+            }
+            ("admin", Some("history/restore")) => {
+                Class { acts_for_caller: !is_read, ..traced("/admin/{call}") }
+                    .in_keyspace()
+                    .audited(if is_read { Audit::Read } else { Audit::Change })
             }
             ("admin", Some("auth/users")) if is_read => {
                 traced("/admin/{call}").role(Role::Backup).audited(Audit::Change)

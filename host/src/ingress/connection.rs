@@ -6,6 +6,7 @@
 //! closed when others need the memory of its responses.
 
 mod bare_errors;
+mod deputy;
 mod frames;
 mod listener;
 mod places;
@@ -51,6 +52,7 @@ use places::Places;
 use replay::Replayed;
 use untaken::Untaken;
 
+pub(crate) use deputy::{Deputy, InProcess};
 pub(crate) use listener::{EtcdPort, Listener, Port};
 pub(crate) use places::{Claim, Guest};
 

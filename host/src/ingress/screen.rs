@@ -23,6 +23,7 @@ use super::{
 };
 
 /// How a connection arrived.
+#[derive(Clone)]
 pub(super) struct Arrival {
     pub(super) tls: Arc<NodeTls>,
     pub(super) port: Port,

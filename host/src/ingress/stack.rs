@@ -29,7 +29,7 @@ use super::{
     class::{Class, Kind},
     compression::{self, Compressed, Gzip},
     conform,
-    connection::Guest,
+    connection::{Deputy, Guest},
     event_source::EventSource,
     keyspace::Selection,
     level,
@@ -201,6 +201,10 @@ impl Visitor {
         };
         let batch = (class.kind == Kind::Batch)
             .then(|| (Admitted::new(self, &head, &keyspace), handlers.clone()));
+        if class.acts_for_caller {
+            let deputy = Deputy::new(self, &head, handlers.clone());
+            head.extensions_mut().insert(deputy);
+        }
         let is_compressed = head.extensions().get::<Compressed>().is_some();
         let request = head.map(|()| Body::new(GuardedRequest::new(body, pass.clone())));
         let member = self.entrance.stage.member();

@@ -2,7 +2,7 @@
 
 mod entrance;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use raft_kv_etcd::EtcdFront;
 use raft_kv_peer::supervisor::supervise;
@@ -19,15 +19,22 @@ use super::{NodeConfig, Resources, inventory::Sources};
 use crate::{
     api::{Outbox, Parts},
     ingress::Throttle,
+    restores::Restores,
 };
+
+/// The settings that [`NodeConfig`] lacks.
+pub(super) struct MoreSettings {
+    pub(super) zone: Option<String>,
+    pub(super) tenant_limits: TenantLimits,
+    pub(super) history_time: Duration,
+}
 
 /// `copy` is the node's initial copy of the cluster's state.
 pub(super) fn construct(
     node: &LocalNode,
     copy: MetaState,
     config: &NodeConfig,
-    zone: Option<String>,
-    tenant_limits: TenantLimits,
+    MoreSettings { zone, tenant_limits, history_time }: MoreSettings,
     sources: Sources,
 ) -> Parts {
     let meta = Arc::new(MetaWatch::new(node, copy, zone));
@@ -55,7 +62,9 @@ pub(super) fn construct(
     let agent = NodeAgent::new(node, &router, (&objects, &moments), config.balancer);
     let endpoints = Arc::clone(&router.endpoints);
     let inventory = move || sources.inventory(&endpoints);
-    let admin = AdminFront::new(node, &router, &plugins, &agent, tenant_limits, inventory);
+    let admin =
+        Arc::new(AdminFront::new(node, &router, &plugins, &agent, tenant_limits, inventory));
+    let restores = Restores::open(node, (&admin, &meta, &routing), history_time);
     let entrance = entrance::Access {
         auth: config.auth.clone(),
         requires_certificates: config.tls.requires_certificates(),
@@ -78,7 +87,8 @@ pub(super) fn construct(
         outbox: Outbox::new(config.limits.requests.answer_bytes, config.limits.server.silence),
         plugins,
         agent,
-        admin: Arc::new(admin),
+        admin,
+        restores: Arc::new(restores),
         throttle,
         auth: config.auth.clone(),
         user_feed,
@@ -109,7 +119,12 @@ pub(super) fn start_following(node: &LocalNode, parts: &Parts, event_bytes: usiz
     tasks.keep("runs", &agent.held_runs, HeldRuns::keep_held_runs);
     tasks.keep("transactions", &parts.router.transactions, Transactions::keep_recovering);
     tasks.keep("marks", &parts.admin.history, HistoryFront::keep_marking);
-    tasks.keep("purges", &parts.admin.history, move |it| it.follow_purges(event_bytes));
+    tasks.keep("restores", &parts.restores, Restores::keep_tidy);
+    let restores = Arc::clone(&parts.restores);
+    tasks.keep("purges", &parts.admin.history, move |it| {
+        let restores = Arc::clone(&restores);
+        it.follow_purges(event_bytes, move |purge: u64| restores.hindrance_of(purge))
+    });
     let Resources { cores, memory_bytes } = Resources::detect();
     tasks.keep("history", &agent.history, move |it| it.keep_history(cores, memory_bytes));
     tasks.set

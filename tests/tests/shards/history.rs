@@ -7,6 +7,7 @@ mod objects;
 mod oracle;
 mod preview;
 mod purge;
+mod restore;
 mod undo;
 
 use std::fs;

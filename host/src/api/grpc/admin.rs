@@ -491,11 +491,12 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::ReadShardRequest>,
     ) -> Answer<backup::Responses> {
+        let in_process = request.extensions().get().copied();
         let request = backup::in_named_keyspace(request)?;
         let (slot, _) = raft_kv_proto::rows::split_mail_mark(request.slot);
         audit::describe(&format!("slot {slot}, {}", request.content().as_str_name()));
-        let shard = self.admin.backups.read(None, request).await.map_err(status_of)?;
-        Ok(Response::new(backup::responses(shard)))
+        let shard = backup::read(&self.admin.backups, in_process, None, request).await;
+        Ok(Response::new(backup::responses(shard.map_err(status_of)?)))
     }
 
     async fn download_plugin(

@@ -68,6 +68,11 @@ pub(crate) struct Guest {
 }
 
 impl Guest {
+    /// A connection within the process takes no file descriptor, and so no place.
+    pub(super) fn in_process() -> Self {
+        Guest { right: None }
+    }
+
     /// A node's admitted request has the connection's [`Claim`] in its extensions.
     pub(in crate::ingress) fn check(
         &self,

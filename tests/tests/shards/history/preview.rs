@@ -8,14 +8,14 @@ use serde_json::{Value, json};
 use super::{mark, open_shop, run};
 
 #[track_caller]
-fn ask(node: &Node, route: &str, status: u16) -> Value {
+pub(super) fn ask(node: &Node, route: &str, status: u16) -> Value {
     let (method, target) = route.split_once(' ').unwrap();
     let answer = node.http().request(method, target, b"").unwrap();
     assert_eq!(answer.status, status, "{route}: {}", answer.text());
     answer.json()
 }
 
-fn preview_of(keyspace: &str, unix_ms: u64) -> String {
+pub(super) fn preview_of(keyspace: &str, unix_ms: u64) -> String {
     format!("POST /ks/{keyspace}/admin/history/preview?before_unix_ms={unix_ms}")
 }
 

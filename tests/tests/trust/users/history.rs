@@ -72,3 +72,49 @@ fn a_tenant_previews_only_its_own_keyspace_and_only_the_clusters_admin_resumes_i
         (log.contains("keyspace shop: the moment ") && log.contains(resume)).then_some(())
     });
 }
+
+#[test]
+fn only_the_clusters_admin_restores_over_http_and_each_step_is_audited_as_that_user() {
+    let users = Users::new();
+    let [boss, job] = ["add boss --admin", "add job --backup"].map(|words| users.edit(words));
+    let file = users.folder.path().join("audit.log");
+    let node = users.node().arg("--audit-file").arg(&file).start();
+    let ask = |token: &str, route: &str| send(&node, token, route, "");
+    let created = send(&node, &users.root, "POST /admin/keyspace", r#"{"keyspace": "shop"}"#);
+    assert_eq!(created.status, 200, "{}", created.text());
+    let owner = users.change(&node, "add owner --keyspace shop --admin");
+    let set_price = |price: &str| {
+        assert_eq!(send(&node, &owner, "PUT /ks/shop/kv/price", price).status, 200);
+    };
+    set_price("25");
+    let mark = ["--token", &owner, "--keyspace", "shop", "history", "mark"];
+    wait_for("a moment", PATIENCE, || (cli::run(&node.endpoint(), mark).code == 0).then_some(()));
+    let listed = ask(&owner, "GET /ks/shop/admin/history").json();
+    let good = &listed["spans"].as_array().unwrap().last().unwrap()["to_unix_ms"];
+    set_price("2500");
+    let preview = format!("POST /ks/shop/admin/history/preview?before_unix_ms={good}");
+    let preview = ask(&owner, &preview).json();
+    let restore = format!(
+        "POST /ks/shop/admin/history/restore?unix_ms={}&previewed_unix_ms={}&timeout=2m",
+        preview["unix_ms"], preview["present_unix_ms"]
+    );
+    for (token, status) in [("", 401), (owner.as_str(), 403), (job.as_str(), 403)] {
+        assert_eq!(ask(token, &restore).status, status);
+        assert_eq!(ask(token, "GET /ks/shop/admin/history/restore").status, status);
+    }
+    assert_eq!(ask(&owner, "GET /ks/shop/kv/price").text(), "2500");
+    assert!(!node.data_dir().join("restores").exists());
+
+    let restored = ask(&boss, &restore);
+    assert_eq!(restored.status, 200, "{}", restored.text());
+    assert_eq!(ask(&owner, "GET /ks/shop/kv/price").text(), "25");
+    let log = wait_for("the audit lines", PATIENCE, || {
+        let log = std::fs::read_to_string(&file).ok()?;
+        let is_whole =
+            log.lines().any(|line| line.contains("&timeout=2m") && line.contains("boss"));
+        (is_whole && log.contains("Admin/ReplaceKeyspace")).then_some(log)
+    });
+    for step in log.lines().filter(|line| line.contains("Admin/ReplaceKeyspace")) {
+        assert!(step.contains("boss"), "{step}");
+    }
+}

@@ -1,5 +1,6 @@
 //! Passes on another node's stream of a shard if the replica here lags, or has missed a cut. The client may reach
 //! no other node. A node without a replica only names one that has it, so that the rows cross the network once.
+//! A node's own reads are always passed on.
 
 use std::sync::Arc;
 
@@ -55,13 +56,22 @@ impl BackupFront {
         self.read_for(Reader::Client, cut, request).await
     }
 
-    /// [`Self::read`] for this node itself, from whichever node has the shard at the cut.
-    pub(in crate::admin) async fn read_for_self(
+    /// [`Self::read`] for this node itself, from whichever node has the shard.
+    ///
+    /// # Errors
+    /// Likewise, but none names another node to ask.
+    pub async fn read_for_self(
         &self,
-        cut: u64,
+        cut: Option<u64>,
         request: v1::ReadShardRequest,
     ) -> Result<BackupStream, ServiceError> {
-        self.read_for(Reader::Node, Some(cut), request).await
+        match self.read_for(Reader::Node, cut, request).await {
+            Err(refusal @ ServiceError::NotLeader { .. }) => {
+                let reason = format!("this node cannot read from another one ({refusal})");
+                Err(ServiceError::ShardUnavailable { shard: String::new(), reason })
+            }
+            read => read,
+        }
     }
 
     async fn read_for(

@@ -58,8 +58,13 @@ impl HistoryFront {
     }
 
     /// After each purge, has this node's replicas apply the deletes that preceded it, and drops the events in its
-    /// memory, whose budget is `event_bytes`. Its scrub waits for that.
-    pub async fn follow_purges(self: Arc<Self>, event_bytes: usize) {
+    /// memory, whose budget is `event_bytes`. Its scrub waits for that, and while `hindrance` names a copy from
+    /// before the purge.
+    pub async fn follow_purges(
+        self: Arc<Self>,
+        event_bytes: usize,
+        hindrance: impl Fn(u64) -> Option<String>,
+    ) {
         let history = self.machine.storage().history();
         let (mut copies, mut known) = (self.meta.subscribe(), history.purge_progress().0);
         loop {
@@ -68,6 +73,9 @@ impl HistoryFront {
                 if copies.changed().await.is_err() {
                     return;
                 }
+            } else if let Some(step) = hindrance(asked) {
+                history.note_purge_step(step);
+                sleep(RETRY_AFTER).await;
             } else if let Some(shard) = self.lagging_shard().await {
                 history
                     .note_purge_step(format!("its replica of shard {shard} has yet to catch up"));

@@ -107,7 +107,7 @@ impl OpenMoment {
                 content: content.into(),
                 skipped_slots: skipped.into(),
             });
-            let mut stream = self.front.backups.read_for_self(self.info.cut, request).await?;
+            let mut stream = self.front.backups.read_for_self(Some(self.info.cut), request).await?;
             while let Some(response) = stream.next().await? {
                 if response.digest.is_some() {
                     slots.remove(&split_mail_mark(response.slot).0);

@@ -7,13 +7,16 @@ use futures::{
     stream::{self, BoxStream},
 };
 use raft_kv_proto::{keyspace::KEYSPACE_METADATA, v1};
-use raft_kv_service::{BackupStream, ServiceError, current_keyspace};
+use raft_kv_service::{BackupFront, BackupStream, ServiceError, current_keyspace};
 use raft_kv_topology::KeyspaceId;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status};
 
-use crate::api::grpc::status::{node_unavailable, status_of};
+use crate::{
+    api::grpc::status::{node_unavailable, status_of},
+    ingress::InProcess,
+};
 
 /// A snapshot keeps the database from dropping old data, so a client that stops reading loses it.
 const LONGEST_SILENCE: Duration = Duration::from_secs(60);
@@ -35,6 +38,19 @@ pub(super) fn in_named_keyspace<T>(request: Request<T>) -> Result<T, Status> {
          {KEYSPACE_METADATA}: use a raft-kv-client that has --keyspace"
     );
     Err(status_of(ServiceError::Conflict { message }))
+}
+
+/// Reads a shard. A client in this process can ask no other node, so its reads are always forwarded.
+pub(super) async fn read(
+    front: &BackupFront,
+    in_process: Option<InProcess>,
+    cut: Option<u64>,
+    request: v1::ReadShardRequest,
+) -> Result<BackupStream, ServiceError> {
+    match in_process {
+        Some(InProcess) => front.read_for_self(cut, request).await,
+        None => front.read(cut, request).await,
+    }
 }
 
 pub(in crate::api::grpc) fn responses(shard: BackupStream) -> Responses {

@@ -21,6 +21,7 @@ impl Cuts for CutsApi {
     type ReadShardStream = backup::Responses;
 
     async fn read_shard(&self, request: Request<v1::ReadCutRequest>) -> Answer<backup::Responses> {
+        let in_process = request.extensions().get().copied();
         let v1::ReadCutRequest { cut, shard, keyspace_id, .. } =
             backup::in_named_keyspace(request)?;
         let request = shard.unwrap_or_default();
@@ -29,7 +30,7 @@ impl Cuts for CutsApi {
         audit::describe(&format!("slot {slot}{other}, {}", request.content().as_str_name()));
         let shard = match keyspace_id.map(KeyspaceId).filter(|id| *id != current_keyspace()) {
             Some(id) => self.0.read_deleted(cut, id, request).await,
-            None => self.0.read(Some(cut), request).await,
+            None => backup::read(&self.0, in_process, Some(cut), request).await,
         };
         Ok(Response::new(backup::responses(shard.map_err(status_of)?)))
     }

@@ -1,7 +1,7 @@
-//! `/admin/history`: a keyspace's timeline, and the preview of a restore. The restore itself needs a client: it
-//! keeps files, and reads each shard at its node.
+//! `/admin/history`: a keyspace's timeline, and the preview of a restore.
 
 mod compare;
+mod restore;
 
 use axum::{Json, extract::State, response::IntoResponse};
 use base64::{Engine, prelude::BASE64_STANDARD};
@@ -27,7 +27,7 @@ struct Description;
 
 pub(super) fn add_to(routes: Routes) -> Routes {
     let routes = routes.describe::<Description>().serve(Get, "/admin/history", list_history);
-    routes.serve(Post, "/admin/history/preview", preview_restore)
+    restore::add_to(routes.serve(Post, "/admin/history/preview", preview_restore))
 }
 
 #[derive(Serialize, utoipa::ToSchema)]

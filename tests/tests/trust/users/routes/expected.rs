@@ -237,6 +237,8 @@ pub(super) const ADMIN: &[&str] = &[
     "GET /admin/user",
     "GET /outbox",
     "POST /admin/auth/users",
+    "GET /admin/history/restore",
+    "POST /admin/history/restore",
     "POST /admin/keyspace",
     "POST /admin/keyspace/{name}/quota",
     "POST /admin/keyspace/{name}/resume",
