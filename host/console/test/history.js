@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { test } from "node:test";
 import { echoModule } from "./echo.js";
-import { button, cluster, counting, row, screenshot, sees, until, visit } from "./support.js";
+import { button, cluster, counting, loseAnswer, row, screenshot, sees, until, visit } from "./support.js";
 
 /** Creates a keyspace for one test. Returns a function that takes a moment, and gives its time. */
 async function create(t, keyspace, plugin) {
@@ -19,19 +19,8 @@ async function previewOf(page, time) {
   await button(page, "Preview…").click();
 }
 
-/** Copies the command of the open preview, runs it, and closes the dialog. */
-async function runCommand(page) {
-  await page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
-  await button(page, "Copy the command").click();
-  await sees(page, "Copied.");
-  const command = await page.evaluate(() => navigator.clipboard.readText());
-  await cluster.cli(command.replace(/^raft-kv-client /, ""));
-  await page.keyboard.press("Escape");
-  return command;
-}
-
 export function historyTests() {
-  test("a preview's command restores exactly its moment, which can be undone and resumed", async (t) => {
+  test("a preview restores exactly its moment, which can be undone and resumed", async (t) => {
     const mark = await create(t, "prices", "kv");
     const price = async () => (await cluster.ask("GET /ks/prices/kv/tea")).text();
     for (const key of ["tea", "milk"]) await cluster.json(`PUT /ks/prices/kv/${key}`, "25");
@@ -52,15 +41,24 @@ export function historyTests() {
     await sees(row(dialog, "milk"), "brought back");
     await screenshot(page, "restore");
     assert.equal(await price(), "2500");
-    assert.ok((await runCommand(page)).endsWith(`--keyspace prices restore --before ${good} --replace`));
+    await sees(dialog, `--keyspace prices restore --before ${good} --replace`);
+    await cluster.json("PUT /ks/prices/kv/late", "after the preview");
+    // The second click repeats the request.
+    await loseAnswer(page, /history\/restore\?/);
+    await button(dialog, "Restore prices").click();
+    await sees(dialog.getByRole("alert"), "does not answer");
+    await button(dialog, "Restore prices").click();
+    await sees(page, `prices was restored to ${good}`);
     assert.equal(await price(), "25");
 
     await sees(page, "prices is paused since a restore");
     await screenshot(page, "history");
-    await button(page, "Undo…").first().click();
-    await sees(row(dialog, "milk"), "removed");
-    await runCommand(page);
+    await button(page, "Undo…").click();
+    const saved = (await dialog.getByRole("heading").textContent()).replace("Restore prices to ", "");
+    await button(dialog, "Restore prices").click();
+    await sees(page, `prices was restored to ${saved}`);
     assert.equal(await price(), "2500");
+    assert.equal(await (await cluster.ask("GET /ks/prices/kv/late")).text(), "after the preview");
 
     const watcher = await visit(t, "keyspaces/prices/history", { user: "watcher" });
     await sees(watcher, "The history requires the role backup");
@@ -72,7 +70,7 @@ export function historyTests() {
     assert.ok(!(await cluster.json("GET /admin/keyspace/prices")).paused);
   });
 
-  test("a deploy is on the timeline, and a time without a moment gets no command", async (t) => {
+  test("a deploy is on the timeline, and a time without a moment gets no button", async (t) => {
     await cluster.json("POST /admin/plugin", echoModule("1.0.0", { plugin: "dated" }));
     const mark = await create(t, "dated", "dated");
     await mark();
@@ -93,6 +91,7 @@ export function historyTests() {
     await previewOf(page, "2d");
     await sees(dialog.getByRole("alert"), "the oldest moment is");
     assert.equal(await dialog.getByText("--replace").count(), 0);
+    assert.equal(await button(dialog, "Restore dated").count(), 0);
   });
 
   test("a gap has no button, and a comparison without time does not claim that nothing changes", async (t) => {
@@ -116,6 +115,37 @@ export function historyTests() {
     await button(page, /^Compare for up to/).click();
     await sees(page, "0 keys would change");
     await page.unrouteAll({ behavior: "wait" });
+  });
+
+  test("a restore whose node has died is unfinished, and a button finishes it", async (t) => {
+    const relaunch = async (failpoints) => {
+      await cluster.kill(3);
+      cluster.failpoints = failpoints;
+      await cluster.launch(3).finally(() => (cluster.failpoints = ""));
+    };
+    await relaunch("restore-writing=abort");
+    await cluster.whole();
+    const mark = await create(t, "crashed", "kv");
+    await cluster.json("PUT /ks/crashed/kv/tea", "25");
+    const good = await mark();
+    await cluster.json("PUT /ks/crashed/kv/tea", "2500");
+    const page = await visit(t, "keyspaces/crashed/history", { node: 3 });
+    const dialog = page.getByRole("dialog");
+    try {
+      await previewOf(page, good);
+      await button(dialog, "Restore crashed").click();
+      await until("the node's death", () => cluster.nodes[2].signalCode);
+    } finally {
+      await relaunch("");
+    }
+    await sees(page, `The restore of crashed to ${good} is unfinished`);
+    assert.equal(await button(page, "Resume…").count(), 0);
+    await button(page, "Finish…").click();
+    await sees(dialog, `Finish the restore of crashed to ${good}`);
+    await button(dialog, "Finish the restore").click();
+    await sees(page, `crashed was restored to ${good}`);
+    await cluster.whole();
+    assert.equal(await (await cluster.ask("GET /ks/crashed/kv/tea")).text(), "25");
   });
 
   test("a restore whose command has died is shown as unfinished", async (t) => {

@@ -50,6 +50,8 @@ async function freeAddresses(count) {
 class Cluster {
   nodes = [];
   tokens = {};
+  /** For the nodes that are launched from now on. */
+  failpoints = "";
 
   async start(shards) {
     this.folder = mkdtempSync(resolve("cluster-"));
@@ -80,7 +82,7 @@ class Cluster {
     this.nodes[number - 1] = spawn(program("raft-kv"), flags, {
       cwd: this.folder,
       // The nodes compile each module once.
-      env: { RAFTKV_SHARED_ARTIFACTS: this.folder },
+      env: { RAFTKV_SHARED_ARTIFACTS: this.folder, RAFTKV_FAILPOINTS: this.failpoints },
       stdio: ["ignore", "ignore", "inherit"],
     });
     const isReady = () =>

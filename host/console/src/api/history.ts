@@ -1,4 +1,4 @@
-/** A keyspace's moments, and what has changed since one of them. */
+/** A keyspace's moments, what has changed since one of them, and its restores. */
 
 import { json, path } from "./http";
 import type { Fields } from "./keys";
@@ -43,6 +43,24 @@ export interface RestorePreview extends Record<ChangeKind, number> {
   first: Change[];
 }
 
+/** The state to go back to. The node restores a target once, however often it is sent. */
+export interface Target {
+  unix_ms: number;
+  /** The `present_unix_ms` of a moment's preview; null for the saved state. */
+  previewed_unix_ms: number | null;
+}
+
+/** The last restore that the page's node has run. */
+export interface Restore extends Target {
+  keyspace: string;
+  state: "running" | "unfinished" | "done" | "failed";
+  stage: string | null;
+  percent: number | null;
+  error: string | null;
+  saved_unix_ms: number | null;
+  saved_until_unix_ms: number | null;
+}
+
 export const historyOf = (keyspace: string, signal: AbortSignal): Promise<History> =>
   json(path`ks/${keyspace}/admin/history`, { signal });
 
@@ -54,6 +72,15 @@ export function previewRestore(
 ): Promise<RestorePreview> {
   const target = path`ks/${keyspace}/admin/history/preview?before_unix_ms=${unixMs}&timeout=${withinMs}ms`;
   return json(target, { method: "POST", signal, timeoutMs: withinMs + OPENING_MS });
+}
+
+export const lastRestore = (keyspace: string, signal: AbortSignal): Promise<{ restore: Restore | null }> =>
+  json(path`ks/${keyspace}/admin/history/restore`, { signal });
+
+/** It does not wait for the end. */
+export function beginRestore(keyspace: string, { unix_ms, previewed_unix_ms }: Target): Promise<unknown> {
+  const source = previewed_unix_ms === null ? "undo=true" : `previewed_unix_ms=${previewed_unix_ms}`;
+  return json(path`ks/${keyspace}/admin/history/restore?unix_ms=${unix_ms}&timeout=0&` + source, { method: "POST" });
 }
 
 export const resume = (keyspace: string): Promise<unknown> =>

@@ -35,14 +35,15 @@ interface Entry {
   what: string;
   plugin: string;
   /** The moment that its button leads to. */
-  target?: { unixMs: number; text: string; isUndo?: boolean };
+  target?: { unixMs: number; text: string; isBeforeRestore?: boolean };
 }
 
 function* entriesOf(spans: Span[]): Generator<Entry> {
   for (const [place, span] of spans.entries()) {
     const { from_unix_ms: from, to_unix_ms: to, before_operation: operation, gap_from_unix_ms: gap, deleted } = span;
     const [next, plugin] = [spans[place + 1], versionsIn(span.plugins)];
-    const target = (text: string, isUndo = false) => (deleted ? undefined : { unixMs: to, text, isUndo });
+    const target = (text: string, isBeforeRestore = false) =>
+      deleted ? undefined : { unixMs: to, text, isBeforeRestore };
     const what = plural(span.moments, "moment") + (deleted ? " of a deleted keyspace" : "");
     yield { from, to, tone: "plain", what, plugin, target: target("Back to its end") };
     if (operation) {
@@ -52,7 +53,7 @@ function* entriesOf(spans: Span[]): Generator<Entry> {
         tone: "info",
         what: OPERATIONS[operation] ?? operation,
         plugin: later === plugin ? plugin : `${plugin} → ${later}`,
-        target: operation === RESTORE ? target("Undo", true) : target("Back to before it"),
+        target: target("Back to before it", operation === RESTORE),
       };
     }
     if (gap) yield { from: gap, to: next?.from_unix_ms, tone: "warn", what: "gap", plugin: DASH };
@@ -103,11 +104,11 @@ function Timeline({ keyspace, state, refusal }: Props) {
   const history = useLoad(`${keyspace} ${state}`, (signal) => historyOf(keyspace, signal), INTERVAL_MS);
   const [time, setTime] = useState("");
   const typed = useAction();
-  const preview = (unixMs: number, isUndo = false): void =>
-    openDialog(<Preview keyspace={keyspace} unixMs={unixMs} isUndo={isUndo} />);
+  const preview = (unixMs: number, isBeforeRestore = false): void =>
+    openDialog(<Preview keyspace={keyspace} unixMs={unixMs} isBeforeRestore={isBeforeRestore} />);
   const button = ({ target }: Entry) =>
     target && (
-      <Button kind="small" refusal={refusal} onClick={() => preview(target.unixMs, target.isUndo)}>
+      <Button kind="small" refusal={refusal} onClick={() => preview(target.unixMs, target.isBeforeRestore)}>
         {target.text}…
       </Button>
     );

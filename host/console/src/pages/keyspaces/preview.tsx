@@ -1,4 +1,4 @@
-/** The preview of a restore, and its command. All that the dialog names comes from one answer of the node. */
+/** The preview of a restore, and its confirmation. All that the dialog names comes from one answer of the node. */
 
 import { useState } from "preact/hooks";
 import { type Change, type ChangeKind, type RestorePreview, previewRestore } from "../../api/history";
@@ -11,6 +11,7 @@ import { Dialog } from "../../ui/dialog";
 import { Await, Button, Notice } from "../../ui/parts";
 import { type Column, Table } from "../../ui/table";
 import { Block, KeyText, Text } from "../../ui/text";
+import { useRestoreButton } from "./restored";
 
 const SHORT_MS = 25_000;
 const LONG_MS = 600_000;
@@ -41,40 +42,45 @@ const COLUMNS: Column<Change>[] = [
   { title: "Would be", cell: ({ change }) => EFFECTS[change] },
 ];
 
-export function Preview({ keyspace, unixMs, isUndo }: { keyspace: string; unixMs: number; isUndo: boolean }) {
+interface Props {
+  keyspace: string;
+  unixMs: number;
+  /** Whether the moment is the last one before a restore. */
+  isBeforeRestore: boolean;
+}
+
+export function Preview({ keyspace, unixMs, isBeforeRestore }: Props) {
   const [withinMs, setWithinMs] = useState(SHORT_MS);
   const loaded = useLoad(`${keyspace} ${unixMs} ${withinMs}`, (signal) =>
     previewRestore(keyspace, unixMs, withinMs, signal),
   );
-  const [copied, setCopied] = useState("");
-  const action = useAction();
-  const command = loaded.data && commandOf(loaded.data);
-  const copy = (text: string) => () => navigator.clipboard.writeText(text).then(() => setCopied(text));
+  const [action, buttonFor, shown] = [useAction(), useRestoreButton(keyspace), loaded.data];
+  const target = shown && { unix_ms: shown.unix_ms, previewed_unix_ms: shown.present_unix_ms };
   return (
     <Dialog
       title={loaded.data ? `Restore ${keyspace} to ${instant(loaded.data.unix_ms)}` : `Restore ${keyspace}`}
       action={action}
-      // Without HTTPS, only a page on loopback has a clipboard.
-      submit={command && isSecureContext ? { text: "Copy the command", work: copy(command) } : undefined}
+      submit={target && buttonFor(`Restore ${keyspace}`, target)}
     >
       <Await on={loaded}>
         {(preview) => (
           <>
             <Effects of={preview} />
             <Changes of={preview} compareLonger={withinMs < LONG_MS ? () => setWithinMs(LONG_MS) : undefined} />
-            {isUndo && (
+            {isBeforeRestore && (
               <Notice tone="info">
                 This moment may lack the last writes before that restore closed the keyspace. The restore has saved them
-                all, and has printed the command that returns to that backup.
+                all: to return to those, use Undo in the console that ran it, or the command that it printed.
               </Notice>
             )}
             <p>
-              Nothing has changed yet. To restore, run this command as an admin of the cluster
-              {IS_AT_ROOT ? "" : ", with a node's URL in place of NODE"}. It first saves the present state in its
-              working directory.
+              Nothing has changed yet. This node saves the present state first, so you can undo the restore. It goes on
+              if you close this page.
+            </p>
+            <p class="muted">
+              An admin of the cluster can run this instead{IS_AT_ROOT ? "" : ", with a node's URL in place of NODE"}:
             </p>
             <Block of={commandOf(preview)} />
-            {copied === command && <Notice tone="info">Copied.</Notice>}
           </>
         )}
       </Await>
