@@ -5,6 +5,7 @@
 //! - A restore's record is on the disk before the keyspace is closed.
 //! - No file of a restore is removed while meta has a restore of its keyspace as unfinished.
 //! - A target is restored once. A repeated request gets the outcome, or finishes the restore if that is unfinished.
+//! - A restore does not close a keyspace that another one has closed or replaced since its request.
 
 mod record;
 mod run;
@@ -51,6 +52,8 @@ pub(crate) struct Restores {
 #[derive(Clone, Copy)]
 struct Running {
     keyspace: KeyspaceId,
+    /// The number of the unfinished run that it takes over.
+    earlier_run: Option<u64>,
     progress: Option<Progress>,
 }
 
@@ -173,6 +176,7 @@ impl Restores {
         }
         let name = self.routing.table().keyspace(id)?.name.to_string();
         let view = self.admin.keyspaces.keyspace_view(&name).await?;
+        let is_resumed = same.is_some();
         let record = match same {
             Some(unfinished) => Record { error: None, backup: None, ..unfinished },
             None if view.replacing || last.as_ref().is_some_and(|last| !last.is_over()) => {
@@ -183,16 +187,42 @@ impl Restores {
             }
             None => self.new_record((id, name), target, last).await?,
         };
-        let is_saved = self.copy().replacement(id).is_some_and(|known| !known.saved.is_empty());
+        let known = self.copy().replacement(id).filter(|_| is_resumed).cloned();
+        let is_saved = known.as_ref().is_some_and(|known| !known.saved.is_empty());
         let present = view.data_bytes.unwrap_or(view.bytes);
-        let needed = if is_saved { 0 } else { present.saturating_add(OTHER_FILES_BYTES) };
+        let undone = record.saved_target().map_or(0, |saved| saved.bytes);
+        let needed = if is_saved { 0 } else { present.saturating_add(undone + OTHER_FILES_BYTES) };
         let room = self.metrics.disks().room_bytes;
         let Some(left) = room.checked_sub(needed) else {
-            let cause = format!("the present state needs {needed} bytes, and {room} are left");
+            let cause = format!("it needs at least {needed} bytes, and {room} are left");
             return conflict(self.lacks_room(id, &record, &cause));
         };
         // The moment's rows go into the work folder, and then into the database.
-        self.start(Run { restores: Arc::clone(self), id, record, deputy, max_bytes: left / 2 })
+        let run = Run { restores: Arc::clone(self), id, record, deputy, max_bytes: left / 2 };
+        self.start(run, known.map(|known| known.run))
+    }
+
+    /// Checks that the running restore may close its keyspace under this run number. It has fetched its moment since
+    /// its request, and another node may have had the same request.
+    ///
+    /// # Errors
+    /// [`ServiceError::Conflict`] if another restore came first, or the name is now another keyspace's.
+    pub(crate) async fn check_closing(&self, id: KeyspaceId, run: u64) -> Result<(), ServiceError> {
+        let _turn = self.turn.lock().await;
+        self.admin.keyspaces.confirm_keyspaces().await?;
+        let running = Option::filter(*self.running.borrow(), |running| running.keyspace == id);
+        let (Some(running), Some(record)) = (running, self.record(id)) else {
+            return conflict("the keyspace was deleted".to_owned());
+        };
+        let copy = self.copy();
+        let is_first = match copy.replacement(id) {
+            Some(known) => known.run == run || Some(known.run) == running.earlier_run,
+            None => generation_of(&copy, id) <= record.generation,
+        };
+        match is_first {
+            true => Ok(()),
+            false => conflict("another restore of the keyspace came first".to_owned()),
+        }
     }
 
     /// The record of a target that is new here. `last` is over.
@@ -234,13 +264,13 @@ impl Restores {
     }
 
     /// The caller has the turn, so the run cannot end before this returns.
-    fn start(&self, run: Run) -> Result<(), ServiceError> {
+    fn start(&self, run: Run, earlier_run: Option<u64>) -> Result<(), ServiceError> {
         let (keyspace, record) = (run.id, run.record.clone());
         let mut records = self.records.lock();
         run.start()
             .map_err(|error| ServiceError::Internal(format!("cannot start a thread: {error}")))?;
         records.insert(keyspace.0, record);
-        self.running.send_replace(Some(Running { keyspace, progress: None }));
+        self.running.send_replace(Some(Running { keyspace, earlier_run, progress: None }));
         Ok(())
     }
 

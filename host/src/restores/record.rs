@@ -62,6 +62,8 @@ pub(super) struct Saved {
     /// Relative to the keyspace's folder.
     pub(super) folder: PathBuf,
     pub(super) unix_ms: u64,
+    /// The bytes of its rows, which an undo writes to the database.
+    pub(super) bytes: u64,
     /// When its restore ended.
     pub(super) kept_from_ms: u64,
     /// The next purge removes it.
@@ -89,10 +91,14 @@ impl Record {
         matches!(self.phase, Phase::Done | Phase::Failed)
     }
 
-    /// The folder of the saved state, if that is the target.
+    /// The saved state, if that is the target.
+    pub(super) fn saved_target(&self) -> Option<&Saved> {
+        self.saved.as_ref().filter(|_| self.target.previewed_unix_ms.is_none())
+    }
+
+    /// The folder of [`Self::saved_target`].
     pub(super) fn source_in(&self, folder: &Path) -> Option<PathBuf> {
-        let saved = self.saved.as_ref().filter(|_| self.target.previewed_unix_ms.is_none())?;
-        Some(folder.join(&saved.folder))
+        Some(folder.join(&self.saved_target()?.folder))
     }
 
     fn attempts_in(&self, folder: &Path) -> PathBuf {
@@ -120,8 +126,8 @@ impl Record {
         let attempts = self.attempts_in(folder);
         let mut complete = Vec::new();
         for path in if attempts.try_exists()? { entries_of(&attempts)? } else { Vec::new() } {
-            let unix_ms = match read_manifest(&path) {
-                Ok(manifest) => manifest.created_unix_ms,
+            let (unix_ms, bytes) = match read_manifest(&path) {
+                Ok(manifest) => (manifest.created_unix_ms, manifest.totals.bytes),
                 // A passing fault of the disk must not cost the saved state.
                 Err(raft_kv_backup::Error::File { source, .. })
                     if source.kind() != io::ErrorKind::NotFound =>
@@ -131,7 +137,13 @@ impl Record {
                 Err(_) => continue,
             };
             let folder = path.strip_prefix(folder).map_err(io::Error::other)?.to_owned();
-            complete.push(Saved { folder, unix_ms, kept_from_ms: now_ms, purges: self.purges });
+            complete.push(Saved {
+                folder,
+                unix_ms,
+                bytes,
+                kept_from_ms: now_ms,
+                purges: self.purges,
+            });
         }
         Ok(complete.into_iter().max_by_key(|saved| saved.unix_ms))
     }

@@ -83,6 +83,7 @@ impl Run {
         if client.current_keyspace().await?.id != self.id.0 {
             return Err(Error::Refused(format!("keyspace {} was deleted", record.keyspace)));
         }
+        failpoint::hit_here("restore-starting");
         let options = self.options();
         match record.source_in(&folder) {
             Some(saved) => Box::pin(replace(&client, &saved, &save_to, &options)).await?,

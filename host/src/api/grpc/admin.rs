@@ -37,15 +37,21 @@ use super::{
     status::{name_oversized, oversized_message, oversized_module, status_of},
     until,
 };
-use crate::ingress::Auth;
+use crate::{
+    ingress::{Auth, InProcess},
+    restores::Restores,
+};
 
 /// Bytes of a request: a module, and room for the other fields.
 const MESSAGE_BYTES: usize = MAX_MODULE_BYTES + (1 << 20);
 
 /// The routes of the service. Routes that are added later do not pass its middleware.
 pub(super) fn routes(parts: &Parts) -> Routes {
-    let server =
-        AdminServer::new(AdminApi { admin: Arc::clone(&parts.admin), auth: parts.auth.clone() });
+    let server = AdminServer::new(AdminApi {
+        admin: Arc::clone(&parts.admin),
+        auth: parts.auth.clone(),
+        restores: Arc::clone(&parts.restores),
+    });
     let server = server.max_decoding_message_size(MESSAGE_BYTES);
     let cuts = CutsServer::new(cuts::CutsApi(Arc::clone(&parts.admin.backups)))
         .max_decoding_message_size(MESSAGE_BYTES);
@@ -95,6 +101,7 @@ async fn keep_caller(request: axum::extract::Request, next: Next) -> axum::respo
 struct AdminApi {
     admin: Arc<AdminFront>,
     auth: Auth,
+    restores: Arc<Restores>,
 }
 
 type Answer<T> = Result<Response<T>, Status>;
@@ -548,6 +555,7 @@ impl Admin for AdminApi {
         &self,
         request: Request<v1::ReplaceKeyspaceRequest>,
     ) -> Answer<v1::ReplaceKeyspaceResponse> {
+        let is_own = request.extensions().get::<InProcess>().is_some();
         let request = backup::in_named_keyspace(request)?;
         audit::describe(&format!(
             "backup {:016x}, {}",
@@ -558,6 +566,10 @@ impl Admin for AdminApi {
         let arguments: [&[u8]; 2] = [&keyspace, &encoded];
         if request.step() == v1::replace_keyspace_request::Step::Begin {
             Box::pin(self.admin.history.mark_before_restore()).await;
+            if is_own {
+                let check = self.restores.check_closing(current_keyspace(), request.run);
+                Box::pin(check).await.map_err(status_of)?;
+            }
         }
         let step = Box::pin(self.admin.backups.replace_keyspace(&request));
         let answer = self.admin.once("replace keyspace", &arguments, step).await;

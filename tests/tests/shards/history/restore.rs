@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use raft_kv_backup::{FromHistory, Options};
 use raft_kv_client::RaftKVClient;
 use raft_kv_tests::{ClusterOptions, Node, NodeOptions, eventually, wait_for};
 use serde_json::Value;
@@ -108,6 +109,28 @@ async fn a_restore_outlasts_its_nodes_death_and_a_purge_waits_for_its_end() {
     })
     .await;
     assert_eq!((folders_of(&node), &last_restore(&node)["saved_unix_ms"]), (0, &Value::Null));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_that_another_one_overtakes_keeps_the_later_writes() {
+    let folder = tempfile::tempdir().unwrap();
+    let held = folder.path().join("held");
+    fs::write(&held, "").unwrap();
+    let failpoint = format!("restore-starting=hold({})", held.display());
+    let options = NodeOptions::new().default_plugin().shards(2);
+    let node = options.env("RAFTKV_FAILPOINTS", failpoint).start();
+    let client = node.client().await;
+    let good = make_mistake(&client).await;
+    let restore = restore_of(&node, good, good);
+    ask(&node, &restore.replace("timeout=2m", "timeout=1ms"), 202);
+
+    let (rival, saved) = (FromHistory::exactly(good, folder.path()), folder.path().join("saved"));
+    Box::pin(rival.replace(&client, &saved, &Options::new())).await.unwrap();
+    client.put("price", "30").await.unwrap();
+    fs::remove_file(held).unwrap();
+    let refusal = ask(&node, &restore, 409).to_string();
+    assert!(refusal.contains("came first"), "{refusal}");
+    assert_eq!(price_at(&node), "30");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
