@@ -104,7 +104,7 @@ impl Restores {
             let cause = record.error.as_deref().unwrap_or("the restore was interrupted");
             let effect = match is_replaced {
                 true => "has been restored since it began, so check its data",
-                false => "is unchanged",
+                false => "is unchanged: preview the restore anew, and start it again",
             };
             record.error = Some(format!("{cause}; keyspace {} {effect}", record.keyspace));
             record.phase = Phase::Failed;

@@ -99,7 +99,8 @@ impl Replacement {
             _ => "run it again, or reopen the keyspace unchanged with `restore --abort`",
         };
         MetaError::Conflict(format!(
-            "`restore --replace` of keyspace {name} is unfinished; {advice}"
+            "`restore --replace` of keyspace {name} is unfinished; {advice}. If a node's console \
+             began the restore, press Finish there"
         ))
     }
 }

@@ -13,7 +13,7 @@ const HEALTH_WATCH: &str = "/grpc.health.v1.Health/Watch";
 
 pub(super) fn room(bytes: usize) -> Arc<Room> {
     let places = || Arc::new(Semaphore::new(9));
-    let bytes = Semaphore::new(bytes);
+    let (bytes, most_bytes) = (Semaphore::new(bytes), bytes);
     let silence = Duration::from_millis(100);
     let turn = Arc::new(Semaphore::new(1));
     let (requests, pipelines, paused) = (places(), places(), Arc::new(Paused::new(9)));
@@ -26,6 +26,7 @@ pub(super) fn room(bytes: usize) -> Arc<Room> {
         checks: Turns::new(9),
         watches: Watches::new(9, Bound::HealthCalls),
         bytes,
+        most_bytes,
         turn,
         paused,
         silence,
