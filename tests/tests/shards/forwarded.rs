@@ -7,7 +7,7 @@ use raft_kv_proto::{
         operation_result::Result as Outcome, pipeline_request::Request,
     },
 };
-use raft_kv_tests::{ClusterOptions, NodeOptions, eventually, grpc, wait_for};
+use raft_kv_tests::{ClusterOptions, Metrics, NodeOptions, eventually, grpc, wait_for};
 
 use crate::support::{OVER_WITHIN, four_nodes};
 
@@ -53,11 +53,16 @@ async fn is_refused_without_room(target: &str, answer_bytes: usize) {
     cluster.wait_until_ready();
     cluster.client().await.put("large", vec![1; LARGE]).await.unwrap();
     let mut unread = Vec::new();
-    for place in 0..3 {
+    // A follower may forward its read, which a leader without room would refuse.
+    let leader = cluster.leader_of("shard_0").await;
+    for place in [1, 2, 3].map(|next| (leader + next) % 3) {
         let mut machine = grpc::state_machine(cluster.node(place).channel().await);
         let request =
             message!(PipelineRequest { tag: 0, request: Some(Request::Get(get())), timeout_ms: 0 });
         unread.push(machine.pipeline(tokio_stream::iter([request])).await.unwrap());
+        // A read of the outsider could take the room first.
+        let held = || Metrics::of(cluster.node(place)).sum("raftkv_answer_bytes", &[]);
+        wait_for("an unread answer", OVER_WITHIN, || (held() >= LARGE as f64).then_some(()));
     }
     let read = || cluster.request(outsider, "GET", target, "");
     let refused = wait_for("a refusal", OVER_WITHIN, || {

@@ -141,10 +141,17 @@ async fn contend(sizes: [u64; 2]) {
     let clients = join_all((0..10).map(async |_| locks.node.client().await.keyspace("it"))).await;
     for size in sizes {
         let (before, start) = (calls(), Instant::now());
-        let waiters = clients.iter().cycle().take(size as usize);
-        join_all(waiters.map(async |one| one.lock("door").await.unwrap().release().await.unwrap()))
+        // The waiters that find the lock free race for it, so the mean of a few varies twofold.
+        let rounds = 100_u64.div_ceil(size);
+        for _ in 0..rounds {
+            let waiters = clients.iter().cycle().take(size as usize);
+            join_all(
+                waiters.map(async |one| one.lock("door").await.unwrap().release().await.unwrap()),
+            )
             .await;
-        let (each, seconds) = ((calls() - before) / size as f64, start.elapsed().as_secs_f64());
+        }
+        let each = (calls() - before) / (rounds * size) as f64;
+        let seconds = start.elapsed().as_secs_f64() / rounds as f64;
         println!("{size} waiters: {each} calls each in {seconds} s");
         // A waiter also renews its wait every 10 to 15 s.
         assert!(each < 9.0 + seconds / 5.0);
