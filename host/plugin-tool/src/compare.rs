@@ -300,14 +300,17 @@ fn take(record: &mut Record, open: &mut Option<Open>, line: &str) -> Option<()> 
             run.effects.events.push((bytes(fields.next()?)?, bytes(fields.next()?)?));
         }
         ("origin", Some(run)) => run.call.origin = Some(bytes(rest)?.into()),
-        ("sent", Some(run)) => run.effects.sent.push(Sent {
-            kind: fields.next()?.parse().ok()?,
-            to: bytes(fields.next()?)?,
-            key: bytes(fields.next()?)?,
-            payload: bytes(fields.next()?)?,
-            from: bytes(fields.next()?)?,
-            token: bytes(fields.next()?)?,
-        }),
+        ("sent", Some(run)) => run.effects.sent.push(
+            Sent {
+                kind: fields.next()?.parse().ok()?,
+                to: bytes(fields.next()?)?,
+                key: bytes(fields.next()?)?,
+                payload: bytes(fields.next()?)?,
+                from: bytes(fields.next()?)?,
+                token: bytes(fields.next()?)?,
+            }
+            .without_cause(),
+        ),
         ("armed", Some(run)) => run.effects.wake_ms = Some(fields.next()?.parse().ok()?),
         ("done", Some(_)) => {
             let Open { what, call, result, effects } = open.take()?;

@@ -46,12 +46,17 @@ pub(super) struct Sent {
 
 impl Sent {
     fn of(Outgoing { kind, to, key, payload, from, token, .. }: Outgoing) -> Self {
-        let [key, mut payload, from, token] = [key, payload, from, token].map(Vec::from);
-        // The SDK writes a message's cause as white space after its JSON.
-        if kind == 0 && payload.trim_ascii_end().ends_with(b"}") {
-            payload.truncate(payload.trim_ascii_end().len());
+        let [key, payload, from, token] = [key, payload, from, token].map(Vec::from);
+        Sent { kind: kind as u8, to: to.into(), key, payload, from, token }.without_cause()
+    }
+
+    /// The SDK writes a message's cause as white space after its JSON.
+    pub(super) fn without_cause(mut self) -> Self {
+        let json = self.payload.trim_ascii_end();
+        if self.kind == 0 && json.ends_with(b"}") {
+            self.payload.truncate(json.len());
         }
-        Sent { kind: kind as u8, to: to.into(), key, payload, from, token }
+        self
     }
 }
 
