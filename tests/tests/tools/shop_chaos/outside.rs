@@ -160,6 +160,12 @@ async fn orders_are_charged_under_one_key_beside_ten_thousand_failing_calls_and_
     let shop = builder.connect().await.unwrap().keyspace("shop");
     raft_kv_backup::restore(&shop, &backup, &Options::new()).await.unwrap();
     admin.grant("shop", Grantee::endpoint("payments")).await.unwrap();
+    // The backup may hold a cart just before its checkout. With a further item, that would be another order.
+    for cart in CARTS {
+        if let Err(refusal) = shop.objects().call(cart, "checkout", "{}").await {
+            assert!(refusal.to_string().contains("the cart is empty"), "{refusal}");
+        }
+    }
     sell(&shop, &service, 2 * part).await;
     println!("MiB at the end: {:?}", memory());
 
