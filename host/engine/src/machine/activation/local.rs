@@ -1,7 +1,7 @@
-//! An activation without a node, for the tests of a plugin. The rows of one slot are copied into a scratch
+//! An activation without a node, for the tests of a plugin. The rows are copied into a scratch
 //! database, where they get a shard's trial, check and migration.
 
-use std::{path::Path, sync::Arc};
+use std::{collections::BTreeSet, path::Path, sync::Arc};
 
 use bytes::Bytes;
 use raft_kv_interface::Interface;
@@ -15,18 +15,16 @@ use raft_lite::Index;
 
 use super::{AnyError, Check, ExecutorPool, Switch, limits_of, try_limits};
 
-const SLOT: Slot = Slot(0);
-
 /// A version of a plugin with its settings.
 #[non_exhaustive]
 pub struct LocalPlugin<'a> {
     pub module: &'a PluginModule,
-    pub interface: &'a Interface,
+    pub interface: Option<&'a Interface>,
     pub allowance: Allowance,
     pub config: Bytes,
 }
 
-/// A switch of slot 0.
+/// A switch of a keyspace that is one shard.
 #[non_exhaustive]
 pub struct LocalSwitch<'a> {
     pub from: LocalPlugin<'a>,
@@ -34,6 +32,7 @@ pub struct LocalSwitch<'a> {
     pub index: u64,
     pub time_ms: u64,
     pub allow_breaking: bool,
+    pub slots: u32,
 }
 
 /// Why a switch did not take place.
@@ -46,9 +45,9 @@ pub struct LocalRefusal {
 type Tried = Result<Option<LocalRefusal>, AnyError>;
 
 impl<'a> LocalSwitch<'a> {
-    /// A switch at this log index and time. It refuses breaking changes.
+    /// A switch of one slot at this log index and time. It refuses breaking changes.
     pub fn new(from: LocalPlugin<'a>, to: LocalPlugin<'a>, index: u64, time_ms: u64) -> Self {
-        LocalSwitch { from, to, index, time_ms, allow_breaking: false }
+        LocalSwitch { from, to, index, time_ms, allow_breaking: false, slots: 1 }
     }
 
     /// Migrates `rows`, unless the switch is refused. `scratch` is an empty folder.
@@ -61,10 +60,12 @@ impl<'a> LocalSwitch<'a> {
         if refusal.is_none() && self.from.module.hash() != self.to.module.hash() {
             refusal = self.migrate(&executors, &copy(rows, scratch)?, rows)?;
         }
-        if refusal.is_none() && self.to.module.info().takes_wakes && !rows.rows().is_empty() {
-            rows.begin(SLOT.0);
-            rows.wake_at(0)?;
-            rows.seal();
+        if refusal.is_none() && self.to.module.info().takes_wakes {
+            for slot in slots_in(rows) {
+                rows.begin(slot);
+                rows.wake_at(0)?;
+                rows.seal();
+            }
         }
         Ok(refusal)
     }
@@ -77,7 +78,7 @@ impl<'a> LocalSwitch<'a> {
     ) -> Tried {
         let mut state = ApplyState { time_ms: self.time_ms, ..ApplyState::INITIAL };
         state.applied.index = Index(self.index);
-        let (before, record) = (&self.from.shard(), &self.to.shard());
+        let (before, record) = (&self.from.shard(self.slots), &self.to.shard(self.slots));
         let (from, to) = (self.from.module, self.to.module);
         let switch = Switch { record, before, from, to, state, entropy: None, force: false };
         if let Some(refusal) = without_log(|| self.rehearse(&switch, executors, view))? {
@@ -87,8 +88,10 @@ impl<'a> LocalSwitch<'a> {
         if let Err(reason) = switch.carry_over(executors, view, &mut overlay)? {
             return Ok(Some(refused(&reason)));
         }
-        for (key, value) in overlay.writes(SLOT) {
-            rows.set(SLOT.0, key, value.map(<[u8]>::to_vec));
+        for slot in slots_in(rows) {
+            for (key, value) in overlay.writes(Slot(slot)) {
+                rows.set(slot, key, value.map(<[u8]>::to_vec));
+            }
         }
         Ok(None)
     }
@@ -97,8 +100,7 @@ impl<'a> LocalSwitch<'a> {
         if let Err(reason) = switch.trial(executors, view)?.outcome {
             return Ok(Some(refused(&reason)));
         }
-        let (interfaces, mut resume) =
-            ([self.from.interface, self.to.interface].map(Some), Vec::new());
+        let (interfaces, mut resume) = ([self.from.interface, self.to.interface], Vec::new());
         loop {
             match switch.check(executors, view, interfaces, false, &resume)? {
                 Err(reason) => return Ok(Some(refused(&reason))),
@@ -117,21 +119,21 @@ impl<'a> LocalSwitch<'a> {
 }
 
 impl<'a> LocalPlugin<'a> {
-    /// `interface` must be the module's.
+    /// `interface` must be the module's. A byte-level plugin has none.
     pub fn new(
         module: &'a PluginModule,
-        interface: &'a Interface,
+        interface: impl Into<Option<&'a Interface>>,
         allowance: Allowance,
         config: Bytes,
     ) -> Self {
-        LocalPlugin { module, interface, allowance, config }
+        LocalPlugin { module, interface: interface.into(), allowance, config }
     }
 
-    fn shard(&self) -> ShardDescriptor {
+    fn shard(&self, slots: u32) -> ShardDescriptor {
         let (allowance, config) = (self.allowance, self.config.clone());
         let mut shard = ShardDescriptor { allowance, config, ..ShardDescriptor::default() };
         shard.name = "the keyspace".to_owned();
-        shard.keyspace.slots = 1;
+        shard.keyspace.slots = slots;
         shard.slots = vec![shard.keyspace.range()];
         shard
     }
@@ -157,11 +159,22 @@ fn refused(reason: &impl ToString) -> LocalRefusal {
     LocalRefusal { reason: reason.to_string(), breaks: Vec::new() }
 }
 
+fn slotted(rows: &MemoryStorage) -> impl Iterator<Item = (u32, &[u8], &[u8])> {
+    rows.rows().iter().filter_map(|(key, value)| {
+        let (slot, key) = key.split_first_chunk()?;
+        Some((u32::from_be_bytes(*slot), key, value.as_slice()))
+    })
+}
+
+fn slots_in(rows: &MemoryStorage) -> BTreeSet<u32> {
+    slotted(rows).map(|(slot, ..)| slot).collect()
+}
+
 fn copy(rows: &MemoryStorage, folder: &Path) -> Result<ReadView, AnyError> {
     let (storage, mut writes) =
         (Storage::open(folder, StorageOptions::default())?, WriteSet::new());
-    for (key, value) in rows.rows() {
-        writes.put_row(SLOT, &key[size_of::<u32>()..], value);
+    for (slot, key, value) in slotted(rows) {
+        writes.put_row(Slot(slot), key, value);
     }
     storage.write(writes)?;
     Ok(ReadView::Latest(Arc::new(storage)))
