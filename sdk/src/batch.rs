@@ -6,7 +6,7 @@ use crate::imports::{self, Backend};
 use crate::timers::{Scopes, failing};
 use crate::wake::AFTER_FAILURE;
 use crate::{
-    Buffer, Context, Failure, Layout, Migrate, Migration, Response, StateMachine, Wake, codes,
+    Buffer, Context, Failure, Layout, Migrate, Migration, Response, StateMachine, Wake, codes, heap,
 };
 
 /// The macro's options, as constants, so that a module has no code for those that it does not use.
@@ -15,6 +15,8 @@ pub trait Options {
     const LAYOUT: Option<Layout>;
     /// None unless the machine implements `Timers`.
     const TIMERS: Option<Scopes> = None;
+    /// Whether the clean image gets free heap. A reused instance keeps the memory that it has grown.
+    const RESERVES_HEAP: bool = false;
 
     /// The layout that gets the wakes. An interpreter knows it only at run time.
     #[inline(always)]
@@ -25,6 +27,7 @@ pub trait Options {
 
 /// The body of the export `apply`.
 pub fn apply<M: StateMachine, O: Options>() {
+    reserve_heap::<O>();
     run_batch(imports::exchange_placed, |command, place| {
         let mut context = Context::new(Backend::new(), Some(place));
         prepare::<O>(&mut context)?;
@@ -34,6 +37,7 @@ pub fn apply<M: StateMachine, O: Options>() {
 
 /// The same with the option `wake`.
 pub fn apply_or_wake<M: StateMachine + Wake, O: Options>() {
+    reserve_heap::<O>();
     run_batch(imports::exchange_placed, |command, place| {
         let mut context = Context::new(Backend::new(), Some(place));
         // Checking the length first saves nearly all commands a host call.
@@ -48,6 +52,14 @@ pub fn apply_or_wake<M: StateMachine + Wake, O: Options>() {
     });
 }
 
+/// Only `apply` and `query` run on the image, and each must find the same heap on a new instance.
+#[inline(always)]
+fn reserve_heap<O: Options>() {
+    if O::RESERVES_HEAP {
+        heap::reserve_once();
+    }
+}
+
 #[inline(always)]
 fn prepare<O: Options>(context: &mut Context<'_>) -> Result<(), Failure> {
     O::LAYOUT.map_or(Ok(()), |layout| layout.prepare(context))
@@ -56,6 +68,7 @@ fn prepare<O: Options>(context: &mut Context<'_>) -> Result<(), Failure> {
 /// The body of the export `query`. A query's `Place` is fetched lazily, because fetching it makes
 /// the host treat the answer as time-dependent.
 pub fn query<M: StateMachine, O: Options>() {
+    reserve_heap::<O>();
     let next =
         |answer: &[u8], request: &mut Vec<u8>| imports::exchange(answer, request).then_some(());
     run_batch(next, |request, ()| {
@@ -91,6 +104,13 @@ pub fn validate_config(problem_of: fn(&[u8]) -> Option<String>) {
         Some(problem) => Err(Failure::new(codes::MALFORMED, problem)),
         None => Ok(Response::empty()),
     });
+}
+
+/// Runs the work of one [`init!`](crate::init!).
+pub fn initialise(work: fn()) {
+    send_panics_to_the_host();
+    work();
+    heap::reserve(usize::MAX);
 }
 
 /// Pulls commands with `next`, which is given the response to the one before.

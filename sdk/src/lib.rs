@@ -54,7 +54,8 @@
 //! - [`Context`], [`QueryContext`], [`Scan`]: what it may do.
 //! - [`Timers`], or [`Wake`] below them: work at a later time. [`Event`]: messages for watchers.
 //! - [`mail`], [`http`]: messages to other keys, keyspaces and HTTP endpoints.
-//! - [`plugin!`]: makes it a module. [`validate_config!`]: refuses a wrong configuration.
+//! - [`plugin!`]: makes it a module. [`validate_config!`]: refuses a wrong configuration. [`init!`]: builds lazy
+//!   statics once.
 //! - [`TypedMachine`], [`Typed`]: commands that are types instead of bytes, in JSON (feature `json`),
 //!   protocol buffers (feature `prost`), or a format of one's own.
 //! - [`storage`]: maps, indexes, queues and counters with documented layouts, for each routing key or
@@ -77,6 +78,7 @@ mod event;
 mod formats;
 mod gradual;
 pub mod http;
+mod init;
 mod layout;
 mod limits;
 mod logging;
@@ -98,9 +100,13 @@ mod wake;
 #[cfg(target_arch = "wasm32")]
 mod batch;
 #[cfg(target_arch = "wasm32")]
+mod heap;
+#[cfg(target_arch = "wasm32")]
 mod imports;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod native;
+#[cfg(not(target_arch = "wasm32"))]
+pub mod record;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod testing;
 
@@ -130,7 +136,7 @@ pub use wake::Wake;
 pub mod __private {
     #[cfg(target_arch = "wasm32")]
     pub use crate::batch::{
-        Options, apply, apply_or_wake, migrate, migrate_layout, query, validate_config,
+        Options, apply, apply_or_wake, initialise, migrate, migrate_layout, query, validate_config,
     };
     pub use crate::module::{Section, problem_of};
     pub use crate::timers::{Scopes, protocol as timers};

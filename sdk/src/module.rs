@@ -164,6 +164,10 @@ macro_rules! __module {
             impl $crate::__private::Options for RaftkvOptions {
                 const LAYOUT: ::core::option::Option<$crate::Layout> = RAFTKV_LAYOUT;
                 const TIMERS: ::core::option::Option<$crate::__private::Scopes> = $timers;
+                const RESERVES_HEAP: bool = ::core::matches!(
+                    [$(::core::stringify!($instances),)? "clean"][0].as_bytes(),
+                    b"clean"
+                );
             }
 
             // SAFETY: these are the names that the ABI reserves for these functions.

@@ -84,6 +84,7 @@ pub fn expand(options: Tokens, item: &mut ItemImpl) -> syn::Result<Tokens> {
         shields::add(item)?;
     }
     origins::mark(item);
+    keep_frames(item, &methods);
     let (of, exports) = if is_added {
         narrow_contexts(item);
         (quote!(#object), None)
@@ -148,6 +149,20 @@ pub fn expand(options: Tokens, item: &mut ItemImpl) -> syn::Result<Tokens> {
 
         #exports
     })
+}
+
+/// Keeps the optimiser from folding methods into the SDK, so that backtraces and profiles name them.
+fn keep_frames(block: &mut ItemImpl, methods: &[Method]) {
+    for item in &mut block.items {
+        if let ImplItem::Fn(function) = item
+            && methods.iter().any(|method| method.ident == function.sig.ident)
+            && !function.attrs.iter().any(|attribute| attribute.path().is_ident("inline"))
+        {
+            function
+                .attrs
+                .push(syn::parse_quote!(#[cfg_attr(target_arch = "wasm32", inline(never))]));
+        }
+    }
 }
 
 /// Turns each `cx: &Cx` into a `CxOf<Self>`, so that two types' timers may have methods of one name.

@@ -1,6 +1,7 @@
 //! Every call begins in the same state, and initialisers make that state.
 
 use super::support::*;
+use crate::executor::LEAST_KEPT_BYTES;
 use crate::origin::Origin;
 use crate::{Executor, FailureKind, Limits, PluginModule, QueryResult, Reuse};
 
@@ -107,7 +108,18 @@ fn a_module_of_the_sdk_has_the_results_and_the_fuel_of_a_new_instance() {
     let mut bytes = include_bytes!("../../../../plugins/dist/kv.wasm").to_vec();
     let line = bytes.windows(15).rposition(|text| text == b"instances=reuse").unwrap();
     bytes[line..line + 15].copy_from_slice(b"instances=clean");
-    let module = PluginModule::compile(engine(), &bytes).unwrap();
+    assert_like_a_new_instance(&bytes);
+}
+
+#[test]
+fn the_sdk_fills_a_small_image_with_free_heap_and_no_call_can_tell() {
+    let bytes = assert_like_a_new_instance(include_bytes!("../../../../plugins/dist/lock.wasm"));
+    assert!((960 << 10..=LEAST_KEPT_BYTES).contains(&bytes), "{bytes}");
+}
+
+/// Returns the size of the module's image.
+fn assert_like_a_new_instance(bytes: &[u8]) -> usize {
+    let module = PluginModule::compile(engine(), bytes).unwrap();
     let Origin::Shortcut(image) = module.origin().unwrap() else { panic!("it has no image") };
     let declared = module.info().initial_memory_bytes as usize;
     assert!(image.memory_bytes() > declared, "the image has the heap");
@@ -129,6 +141,7 @@ fn a_module_of_the_sdk_has_the_results_and_the_fuel_of_a_new_instance() {
         });
         assert!(reset == new, "{limits:?}: fuel {} and {}", reset.1, new.1);
     }
+    image.memory_bytes()
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! QuickJS: compiles and loads the program, and calls the library's hooks.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::{hint, mem};
 
 use raft_kv_sdk::{Context, Failure, QueryContext, Response, StateMachine};
@@ -8,7 +8,7 @@ use rquickjs::context::intrinsic::{
     Date, Json, MapSet, Promise, Proxy, RegExp, RegExpCompiler, TypedArrays, WeakRef,
 };
 use rquickjs::function::IntoArgs;
-use rquickjs::{CaughtError, Ctx, FromJs, Function, Module, Object, Runtime, WriteOptions};
+use rquickjs::{CaughtError, Ctx, FromJs, Function, Module, Object, Runtime, Value, WriteOptions, qjs};
 
 use crate::globals::zones;
 use crate::host::{self, Phase};
@@ -20,7 +20,7 @@ const STACK_BYTES: usize = 160 << 10;
 /// host's limit on recursion.
 const STACK_RESERVE_BYTES: usize = 16 << 10;
 /// Free heap in the image. A call that grows the memory costs the next one a new instance.
-const FREE_HEAP_BYTES: usize = 256 << 10;
+const FREE_HEAP_BYTES: usize = 1 << 20;
 /// A call allocates this much before cycles are collected, which walks the whole heap.
 const GARBAGE_BYTES: usize = 4 << 20;
 /// The bundle's name in stack traces.
@@ -33,6 +33,8 @@ type Language = (Date, RegExpCompiler, RegExp, Json, Proxy, MapSet, TypedArrays,
 
 thread_local! {
     static SHARED: OnceCell<Object<'static>> = const { OnceCell::new() };
+    /// The exception that ends the call.
+    static THROWN: Cell<Option<Value<'static>>> = const { Cell::new(None) };
 }
 
 /// Calls a hook of the library. An exception ends the call as a panic does.
@@ -47,18 +49,32 @@ pub fn abort(_: js::Thrown) -> ! {
     crate::abort(&explain(&shared(), rquickjs::Error::Exception))
 }
 
+/// The author's frames at the exception that has ended the call, or else at its trap. The host asks for them
+/// after a rerun. The interpreter's frames are still in memory then, since a trap unwinds nothing.
+pub fn frames() -> String {
+    // SAFETY: the context and its runtime are never freed.
+    unsafe {
+        let runtime = qjs::JS_GetRuntime(js::ctx().as_raw().as_ptr());
+        // The trap may have come at the stack's limit, or within a collection of cycles.
+        qjs::JS_SetMaxStackSize(runtime, 0);
+        qjs::JS_SetGCThreshold(runtime, !0);
+    }
+    hook("frames", (THROWN.take(),))
+}
+
 fn shared() -> Object<'static> {
     SHARED.with(|shared| shared.get().cloned()).expect("a program is loaded")
 }
 
 /// An exception with its place in the author's files.
-fn explain(shared: &Object<'_>, error: rquickjs::Error) -> String {
+fn explain(shared: &Object<'static>, error: rquickjs::Error) -> String {
     let caught = CaughtError::from_error(shared.ctx(), error);
     let thrown = match &caught {
         CaughtError::Exception(exception) => exception.clone().into_value(),
         CaughtError::Value(value) => value.clone(),
         CaughtError::Error(error) => return error.to_string(),
     };
+    THROWN.set(Some(thrown.clone()));
     let explained = shared.get::<_, Function<'_>>("explain").and_then(|hook| hook.call((thrown,)));
     explained.unwrap_or_else(|_| caught.to_string())
 }
