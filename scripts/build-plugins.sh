@@ -111,7 +111,6 @@ ADVICE
     export CARGO_PROFILE_MODULE_LTO=fat
     export CARGO_PROFILE_MODULE_CODEGEN_UNITS=1
     export CARGO_PROFILE_MODULE_PANIC=abort
-    export CARGO_PROFILE_MODULE_STRIP=true
     export CARGO_PROFILE_MODULE_DEBUG=false
     # An integer overflow fails the command instead of storing a wrapped number.
     export CARGO_PROFILE_MODULE_OVERFLOW_CHECKS=true
@@ -136,10 +135,17 @@ build_rust() { # build_rust PLUGIN
     find_rust
     RAFTKV_SOURCE_HASH=$(scripts/plugin-source-hash.sh "plugins/$1")
     export RAFTKV_SOURCE_HASH
+    # Every node holds the shipped modules. The others keep the names of their functions, for backtraces.
+    case " $shipped " in
+        *" $1 "*) strip=symbols ;;
+        *) strip=debuginfo ;;
+    esac
+    # Cargo leaves out link-time optimisation beside an rlib. The export makes `init!` run once.
     # shellcheck disable=SC2086 # the options are words
     "$cargo" rustc --profile module --locked --target "$target" --target-dir target/plugins \
         --config 'profile.module.package."*".overflow-checks=true' $overrides \
-        -p "raft-kv-plugin-$1" --lib --crate-type cdylib,rlib $build_std
+        -p "raft-kv-plugin-$1" --lib --crate-type cdylib $build_std \
+        -- "-Cstrip=$strip" -Clink-arg=--export=__wasm_call_ctors
     install -m 644 "target/plugins/$target/module/raft_kv_plugin_$1.wasm" "$out/$1.wasm"
     echo "$out/$1.wasm: $(wc -c <"$out/$1.wasm") bytes, source hash $RAFTKV_SOURCE_HASH"
 }

@@ -1,7 +1,12 @@
 //! Code that cannot work in a plugin, with its remedy: in a module that a node would accept, and among
 //! the dependencies of one that fails.
 
-use raft_kv_sandbox::{Declared, ModuleInfo, custom_section};
+mod callers;
+
+use raft_kv_sandbox::{Declared, FailureKind, ModuleInfo, PluginFailure, custom_section};
+use raft_kv_text::escape;
+
+use self::callers::Callers;
 
 /// Texts that Rust's standard library links into a module only with a function that does not work there.
 const UNSUPPORTED: [(&str, &str); 4] = [
@@ -28,20 +33,46 @@ const UNNUMBERED: &str = "`migrate` runs at every change of version, since the m
 const IGNORED_LAYOUT: &str = "`layout` and `takes-over` have no effect with `abi=1`: write `abi=1.1` in the section `raftkv`";
 
 /// The warnings for the module with these bytes.
-pub fn warnings(bytes: &[u8], info: &ModuleInfo) -> Vec<&'static str> {
+pub fn warnings(bytes: &[u8], info: &ModuleInfo) -> Vec<String> {
     let has = |text: &str| bytes.windows(text.len()).any(|window| window == text.as_bytes());
-    let linked = UNSUPPORTED.into_iter().filter_map(|(text, warning)| has(text).then_some(warning));
+    let linked = UNSUPPORTED.into_iter().filter(|(text, _)| has(text));
+    let linked = linked.map(|(text, warning)| format!("{warning}{}", causes(bytes, text)));
     let is_unnumbered = info.has_migrate && info.manifest.layout.is_none();
     let is_undescribed = crate::describe::lacks_interface(bytes);
     let section = String::from_utf8_lossy(custom_section(bytes, "raftkv").unwrap_or_default());
     let needs_abi = |line: &str| line.starts_with("layout=") || line.starts_with("takes-over=");
     let is_ignored = info.manifest.layout.is_none() && section.lines().any(needs_abi);
-    linked
-        .chain(is_ignored.then_some(IGNORED_LAYOUT))
+    let others = is_ignored
+        .then_some(IGNORED_LAYOUT)
+        .into_iter()
         .chain(Declared::of(bytes).fault)
         .chain(is_unnumbered.then_some(UNNUMBERED))
-        .chain(is_undescribed.then_some(UNDESCRIBED))
-        .collect()
+        .chain(is_undescribed.then_some(UNDESCRIBED));
+    linked.chain(others.map(str::to_owned)).collect()
+}
+
+/// A line for each crate that links the function with this text into the module.
+fn causes(module: &[u8], text: &str) -> String {
+    let crates = Callers::read(module).map(|callers| callers.of(text)).unwrap_or_default();
+    let line = |(name, function): (String, String)| {
+        format!("\n  - the crate {}, in `{}`", escape(&name), escape(&function))
+    };
+    crates.into_iter().map(line).collect()
+}
+
+/// The failure of the initialisers of a project in Rust, with its remedy.
+pub fn failed_init(failure: &PluginFailure) -> String {
+    let remedy = match failure.kind {
+        FailureKind::OutOfFuel | FailureKind::MemoryLimit => {
+            "No setting raises this limit: build a smaller value. In a regular expression, a counted Unicode \
+             class such as `\\w{1,64}` is large: write `[A-Za-z0-9_]{1,64}`, or check the length in code"
+        }
+        _ => {
+            "It runs before any call, without storage, configuration, time or random numbers: do work that \
+             needs those in a method"
+        }
+    };
+    format!("`init!` fails: {}\n{remedy}", escape(&failure.to_string()))
 }
 
 const UNDESCRIBED: &str = "the module has objects and no interface, so a node serves no methods by \

@@ -4,6 +4,7 @@
 //! each check reports only what the text shows. The value of a cast is checked when it runs, by [`casts`].
 
 pub(crate) mod casts;
+mod lazies;
 mod lost_edits;
 mod sources;
 mod statics;
@@ -35,10 +36,19 @@ pub(crate) fn find(project: &Path, sources: &[Source], reuses_instances: bool) -
     if !reuses_instances {
         slips.extend(statics::find(sources));
     }
+    lines(project, slips, "error")
+}
+
+/// The same for code that is right, but wastes fuel. A reused instance keeps its lazy statics.
+pub(crate) fn warnings(project: &Path, sources: &[Source], reuses_instances: bool) -> Vec<String> {
+    if reuses_instances { Vec::new() } else { lines(project, lazies::find(sources), "warning") }
+}
+
+fn lines(project: &Path, mut slips: Vec<Slip<'_>>, level: &str) -> Vec<String> {
     slips.sort_by_key(|slip| (slip.source.path.clone(), slip.span.start()));
     let line = |Slip { source, span, problem }| {
         let (file, at) = (source.path.strip_prefix(project).unwrap_or(&source.path), span.start());
-        format!("{}:{}:{}: error: {problem}", file.display(), at.line, at.column + 1)
+        format!("{}:{}:{}: {level}: {problem}", file.display(), at.line, at.column + 1)
     };
     slips.into_iter().map(line).collect()
 }

@@ -26,6 +26,12 @@ const DEBIAN_CARGO: &str = "/usr/bin/cargo";
 const LINK: &str = "-Clink-arg=-zstack-size=262144 -Clink-arg=--stack-first";
 /// The SDK is the backend of `getrandom`.
 const ENTROPY: &str = "--cfg=getrandom_backend=\"custom\"";
+/// The host then runs the work of `init!` once. Without the export, the linker repeats that work in every call.
+const INITIALISERS: &str = "-Clink-arg=--export=__wasm_call_ctors";
+/// Dependencies hold bitcode beside their machine code, so that they serve both profiles.
+const BITCODE: &str = "-Cembed-bitcode=yes";
+/// The flags of [`Profile::Release`].
+const RELEASE: [&str; 1] = ["-Clto=fat"];
 /// The flags of [`Profile::Dev`]. They apply to the plugin's own crate, so both profiles share the others.
 const DEV: [&str; 3] = ["-Clto=off", "-Copt-level=1", "-Ccodegen-units=256"];
 /// No other crate can be compiled beside the SDK, so it takes all cores.
@@ -34,14 +40,15 @@ const PARALLEL_SDK: &str = "--config=profile.release.package.raft-kv-sdk.codegen
 const MOSTLY_UNUSED: [&str; 6] =
     ["chrono", "num-traits", "proc_macro", "rustc-demangle", "schemars", "std"];
 /// Small and fast modules, whatever the project's own profile says. An integer overflow panics, as it
-/// does in `cargo test`: the command fails instead of storing a wrapped number.
+/// does in `cargo test`: the command fails instead of storing a wrapped number. The names of functions stay, for
+/// backtraces.
 const PROFILE: [(&str, &str); 7] = [
     ("OVERFLOW_CHECKS", "true"),
     ("OPT_LEVEL", "3"),
     ("LTO", "fat"),
     ("CODEGEN_UNITS", "1"),
     ("PANIC", "abort"),
-    ("STRIP", "true"),
+    ("STRIP", "debuginfo"),
     ("DEBUG", "false"),
 ];
 
@@ -148,26 +155,20 @@ impl Toolchain {
     }
 
     /// The command that builds the project in `folder`.
-    fn build(
-        &self,
-        folder: &Path,
-        profile: Profile,
-        source_hash: &str,
-        is_cdylib: bool,
-    ) -> Command {
+    fn build(&self, folder: &Path, profile: Profile, source_hash: &str) -> Command {
         let mut command = Command::new(&self.cargo);
         command.current_dir(folder).args(["rustc", "--lib", "--target", TARGET]);
         command.args(["--release", "--target-dir"]).arg(work_folder(folder));
         if !has_package_settings(folder) {
             command.args(self.package_settings());
         }
-        // Beside an rlib, cargo leaves out link-time optimisation.
-        if !is_cdylib || profile == Profile::Dev {
-            command.args(["--crate-type", "cdylib,rlib"]);
-        }
+        // Link-time optimisation is impossible beside an rlib.
+        command.args(["--crate-type", "cdylib"]);
         for (key, value) in PROFILE {
             command.env(format!("CARGO_PROFILE_RELEASE_{key}"), value);
         }
+        // The flags below ask for it. Otherwise cargo would compile all dependencies to bitcode alone.
+        command.env("CARGO_PROFILE_RELEASE_LTO", "false");
         // No path of this machine gets into the module.
         let home = env::var_os("HOME").map(PathBuf::from).unwrap_or_default();
         let cargo_home = env::var_os("CARGO_HOME").map_or(home.join(".cargo"), PathBuf::from);
@@ -176,6 +177,7 @@ impl Toolchain {
         let flags = [
             LINK.replace(' ', "\u{1f}"),
             ENTROPY.to_owned(),
+            BITCODE.to_owned(),
             remap(cargo_home.join("registry/src"), "registry"),
             remap(self.sysroot.join("lib/rustlib/src/rust"), "rust"),
         ];
@@ -193,11 +195,14 @@ impl Toolchain {
             command.env("CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_LINKER", "wasm-ld");
         }
         // For this crate alone, so that projects can share their compiled dependencies.
-        command.arg("--").arg(remap(folder.to_owned(), "."));
-        if profile == Profile::Dev {
-            let kept = work_folder(folder).join(TARGET).join("release/incremental");
-            command.args(DEV).arg(format!("-Cincremental={}", kept.display()));
-        }
+        command.arg("--").arg(remap(folder.to_owned(), ".")).arg(INITIALISERS);
+        match profile {
+            Profile::Release => command.args(RELEASE),
+            Profile::Dev => {
+                let kept = work_folder(folder).join(TARGET).join("release/incremental");
+                command.args(DEV).arg(format!("-Cincremental={}", kept.display()))
+            }
+        };
         command
     }
 }
@@ -323,11 +328,11 @@ fn compile_rust(
     source_hash: &str,
 ) -> Result<(String, Vec<u8>), BuildError> {
     let manifest = folder.join("Cargo.toml");
-    let Crate { package, library, is_cdylib, root } = read_crate(&manifest)?;
+    let Crate { package, library, root } = read_crate(&manifest)?;
     let toolchain = Toolchain::find().ok_or(BuildError::NoToolchain)?;
     let built = work_folder(folder).join(TARGET).join("release");
     let output = built.join(format!("deps/{library}.wasm"));
-    let mut command = toolchain.build(folder, profile, source_hash, is_cdylib);
+    let mut command = toolchain.build(folder, profile, source_hash);
     let sources = slips::read(&root);
     let copy = CheckedCopy::attach(&mut command, folder, &sources, "build")?;
     claim(&output, &format!("{} {profile:?} {source_hash} {}", folder.display(), copy.is_some()))
@@ -340,8 +345,11 @@ fn compile_rust(
     let bytes = fs::read(built.join(format!("{library}.wasm")))
         .map_err(|_| BuildError::NoModule(manifest.display().to_string()))?;
     let section = String::from_utf8_lossy(custom_section(&bytes, "raftkv").unwrap_or_default());
-    let slips =
-        slips::find(folder, &sources, section.lines().any(|line| line == "instances=reuse"));
+    let reuses_instances = section.lines().any(|line| line == "instances=reuse");
+    for warning in slips::warnings(folder, &sources, reuses_instances) {
+        to_stderr(&warning);
+    }
+    let slips = slips::find(folder, &sources, reuses_instances);
     if slips.is_empty() { Ok((package, bytes)) } else { Err(BuildError::Slips(slips)) }
 }
 
@@ -442,7 +450,6 @@ pub fn test_typescript(folder: &Path, tool: &Path) -> Result<(), BuildError> {
 struct Crate {
     package: String,
     library: String,
-    is_cdylib: bool,
     /// The file of its root module.
     root: PathBuf,
 }
@@ -457,10 +464,8 @@ fn read_crate(manifest: &Path) -> Result<Crate, BuildError> {
     let package =
         name_in("package").ok_or_else(|| wrong("there is no package in it".to_owned()))?;
     let library = name_in("lib").unwrap_or_else(|| package.replace('-', "_"));
-    let types = table.get("lib").and_then(|lib| lib.get("crate-type")?.as_array());
-    let is_cdylib = types.is_some_and(|types| types.contains(&"cdylib".into()));
     let root = table.get("lib").and_then(|lib| lib.get("path")?.as_str()).unwrap_or("src/lib.rs");
-    Ok(Crate { package, library, is_cdylib, root: manifest.with_file_name(root) })
+    Ok(Crate { package, library, root: manifest.with_file_name(root) })
 }
 
 /// SHA-256 of the project's manifest and sources, in hex: of the lines "hash  path", sorted.

@@ -8,31 +8,32 @@ use syn::{Attribute, Expr, Ident, Item, ItemStatic, Lit, StaticMutability, Token
 
 use super::{Slip, Source, ends_in, has, is_among, items, sources::is_built};
 
-/// Besides the atomics. Those that are set only once, such as `OnceLock`, are set again in each call.
+/// Besides the atomics. Those that are set only once, such as `OnceLock`, are left to `lazies`.
 const CHANGING: &str = "Mutex RwLock Cell RefCell UnsafeCell DashMap DashSet ArcSwap ArcSwapOption";
-const MARK: &str = "@scratch";
+pub(super) const MARK: &str = "@scratch";
 
 pub(super) fn find(sources: &[Source]) -> Vec<Slip<'_>> {
     let mut own = OwnTypes::default();
     items(sources).for_each(|(_, item)| own.add(item));
-    let mut slips = Vec::new();
-    for (source, item) in items(sources) {
+    let changing = unexempt(sources).filter(|(_, one)| one.is_mut || own.can_change(&one.kind));
+    let slips = changing.map(|(source, Static { name, .. })| Slip {
+        source,
+        span: name.span(),
+        problem: format!(
+            "the static `{name}` is reset after each call: keep a value that must last in a field \
+             or a row. If it matters only within one call, write `/// {MARK}` above it"
+        ),
+    });
+    slips.collect()
+}
+
+/// The crate's statics that are in its module, and that the author has not marked.
+pub(super) fn unexempt(sources: &[Source]) -> impl Iterator<Item = (&Source, Static)> {
+    items(sources).flat_map(|(source, item)| {
         let mut found = Statics(Vec::new());
         found.visit_item_mut(&mut item.clone());
-        let changing = found
-            .0
-            .into_iter()
-            .filter(|one| (one.is_mut || own.can_change(&one.kind)) && !is_exempt(&one.attributes));
-        slips.extend(changing.map(|Static { name, .. }| Slip {
-            source,
-            span: name.span(),
-            problem: format!(
-                "the static `{name}` is reset after each call: keep a value that must last in a field \
-                 or a row. If it matters only within one call, write `/// {MARK}` above it"
-            ),
-        }));
-    }
-    slips
+        found.0.into_iter().filter(|one| !is_exempt(&one.attributes)).map(move |one| (source, one))
+    })
 }
 
 fn is_exempt(attributes: &[Attribute]) -> bool {
@@ -46,11 +47,13 @@ fn is_exempt(attributes: &[Attribute]) -> bool {
         || !is_built(attributes)
 }
 
-struct Static {
+pub(super) struct Static {
     attributes: Vec<Attribute>,
-    name: Ident,
-    kind: Type,
+    pub(super) name: Ident,
+    pub(super) kind: Type,
     is_mut: bool,
+    /// Whether it is a `static ref` of `lazy_static!`.
+    pub(super) is_ref: bool,
 }
 
 /// The body of `thread_local!` or `lazy_static!`.
@@ -60,10 +63,10 @@ fn declared(input: ParseStream<'_>) -> Result<Vec<Static>> {
         let attributes = input.call(Attribute::parse_outer)?;
         input.parse::<syn::Visibility>()?;
         input.parse::<Token![static]>()?;
-        input.parse::<Option<Token![ref]>>()?;
+        let is_ref = input.parse::<Option<Token![ref]>>()?.is_some();
         let name = input.parse()?;
         input.parse::<Token![:]>()?;
-        statics.push(Static { attributes, name, kind: input.parse()?, is_mut: false });
+        statics.push(Static { attributes, name, kind: input.parse()?, is_mut: false, is_ref });
         input.parse::<Token![=]>()?;
         input.parse::<Expr>()?;
         input.parse::<Option<Token![;]>>()?;
@@ -80,6 +83,7 @@ impl VisitMut for Statics {
             name: it.ident.clone(),
             kind: (*it.ty).clone(),
             is_mut: matches!(it.mutability, StaticMutability::Mut(_)),
+            is_ref: false,
         });
         visit_mut::visit_item_static_mut(self, it);
     }

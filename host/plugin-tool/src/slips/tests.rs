@@ -51,6 +51,39 @@ fn statics_that_can_change_are_found() {
 }
 
 #[test]
+fn lazy_statics_that_no_init_builds_get_a_warning() {
+    const RULE: &str = "static RULE: LazyLock<Regex> = LazyLock::new(rule);";
+    const WORDS: &str = "fn words() -> &'static Words { static ALL: OnceLock<Words> = OnceLock::new(); ALL.get_or_init(read) }";
+    for (code, expected) in [
+        (RULE.to_owned(), Some("lib.rs:1:8: warning: the static `RULE` is built again")),
+        ("static A: once_cell::sync::Lazy<u8> = Lazy::new(f);".to_owned(), Some("init!(A);")),
+        (
+            "lazy_static! { static ref A: u8 = 1; static ref B: u8 = 2; } init!(A);".to_owned(),
+            Some("init!(B);"),
+        ),
+        (
+            format!("{RULE} {WORDS} init!(RULE);"),
+            Some("`ALL` is built again in each call that uses it: call the function"),
+        ),
+        (format!("{RULE} raft_kv_sdk::init!(RULE);"), None),
+        (format!("mod rules {{ pub {RULE} }} init!(rules::RULE);"), None),
+        (format!("fn check() {{ {RULE} init!(RULE); }}"), None),
+        (format!("{WORDS} init!(words());"), None),
+        (format!("{WORDS} {RULE} fn rule() -> Regex {{ of(words()) }} init!(RULE);"), None),
+        (format!("/// @scratch\n{RULE}"), None),
+        (format!("#[cfg(test)] {RULE}"), None),
+        ("static NAMES: [&str; 1] = [\"a\"];".to_owned(), None),
+    ] {
+        with_files(&[("lib.rs", &code)], |project, sources| {
+            let found = warnings(project, sources, false);
+            assert_eq!(found.len(), expected.iter().len(), "{code}: {found:?}");
+            assert!(expected.is_none_or(|words| found[0].contains(words)), "{code}: {found:?}");
+            assert_eq!(warnings(project, sources, true), [""; 0]);
+        });
+    }
+}
+
+#[test]
 fn each_file_of_the_crate_is_read_and_no_other() {
     const NEXT: &str = "\n  static NEXT: AtomicU8 = AtomicU8::new(1);";
     let files = [

@@ -19,6 +19,12 @@ const SHELVES: &str = "const COUNT: usize = 1000_u64 as usize;
 pub fn of(number: u64) -> usize { number as usize % COUNT }
 /// @scratch
 #[allow(dead_code)] static SEEN: std::sync::Mutex<&str> = std::sync::Mutex::new(include_str!(\"../Cargo.toml\"));";
+const TABLES: &str = "use std::sync::{LazyLock, OnceLock};
+static SQUARES: LazyLock<Vec<u64>> = LazyLock::new(|| (0..1000).map(|n| n * n).collect());
+raft_kv_sdk::init!(SQUARES);
+static TITLE: OnceLock<String> = OnceLock::new();
+raft_kv_sdk::init!(TITLE.get_or_init(|| 7.to_string()));
+pub fn built() -> usize { LazyLock::get(&SQUARES).iter().len() + TITLE.get().iter().len() }";
 /// Debian's compiler builds the standard library first.
 const WITHIN: Duration = Duration::from_secs(900);
 
@@ -34,6 +40,7 @@ fn project() -> (TempDir, PathBuf) {
     );
     fs::write(project.join("src/lib.rs"), SOURCE).unwrap();
     fs::write(project.join("src/shelves.rs"), SHELVES).unwrap();
+    fs::write(project.join("src/tables.rs"), TABLES).unwrap();
     (folder, project)
 }
 
@@ -109,6 +116,12 @@ async fn crates_use_the_logs_time_and_entropy_and_deploy_stops_a_version_that_br
     let said =
         logs.wait_for("key \"empty\", method tear, at src/lib.rs:21:9: attempt to subtract", 1);
     assert!(said.lines().count() == 3 && !said.contains('\x1b'), "{said}");
+
+    assert_eq!(call("mine image kib=500").text(), "[2,0]\n");
+    let module = fs::read(project.join("target/diary.wasm")).unwrap();
+    let has = |text: &str| module.windows(text.len()).any(|bytes| bytes == text.as_bytes());
+    // A function's mangled name has the length of each part.
+    assert_eq!(["4tear", ".debug_info", project.to_str().unwrap()].map(has), [true, false, false]);
 
     assert_eq!(call("mine shelf number=4000000123").text(), "123\n");
     for (words, problem) in [
@@ -246,6 +259,24 @@ fn dev_swaps_after_each_save_and_keeps_the_data_through_errors_and_restarts() {
     let mut dev = start();
     dev.wait_for("serving", 1);
     assert_eq!(call("edition"), "[1005,1]\n");
+
+    let change = |from: &str, to: &str| edit(&project, "src/tables.rs", from, to);
+    change("n * n", "n ^ rand::random::<u64>()");
+    dev.wait_for("without storage, configuration, time or random numbers", 1);
+    change("n ^ rand::random::<u64>()", "(0..1 << 20).fold(n, |_, k| std::hint::black_box(k))");
+    dev.wait_for("No setting raises this limit", 1);
+    assert_eq!(call("image kib=1"), "[2,0]\n");
+    let source = TABLES.replace("raft_kv_sdk::init!(SQUARES);", "");
+    let reads_a_file = r#"{ std::fs::read("title").map_or(0, |text| text.len()) + LazyLock::get"#;
+    fs::write(project.join("src/tables.rs"), source.replace("{ LazyLock::get", reads_a_file))
+        .unwrap();
+    let said = dev.wait_for("serving", 2);
+    assert!(
+        said.contains("src/tables.rs:2:8: warning: the static `SQUARES` is built again"),
+        "{said}"
+    );
+    assert!(said.contains("do that work\n  - the crate diary, in `"), "{said}");
+    assert_eq!(call("image kib=1"), "[1,0]\n");
 }
 
 #[test]

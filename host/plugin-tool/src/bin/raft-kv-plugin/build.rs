@@ -26,10 +26,20 @@ pub(super) fn compile(dir: &Path, profile: Profile) -> Result<PathBuf, Failure> 
         BuildError::Failed => explain(error.into()),
         other => other.into(),
     })?;
-    if describe::lacks_interface(&bytes) || !raft_kv_sandbox::interface_faults(&bytes).is_empty() {
+    let is_undescribed =
+        describe::lacks_interface(&bytes) || !raft_kv_sandbox::interface_faults(&bytes).is_empty();
+    let has_init = !toolchain::is_typescript(dir)
+        && raft_kv_sandbox::check_module(&bytes).is_ok_and(|info| info.startup.has_initialisers());
+    if is_undescribed || has_init {
         let engine = engine()?;
         let module = accept(&path, &bytes, &engine).map_err(explain)?;
-        bytes = describe::with_interface(&engine, &module, &bytes)?.map_err(Failure::Plugin)?;
+        // A node would run the module without its initialisers, and each call would repeat their work.
+        if let Ok(Some(failure)) | Err(failure) = module.initialise(&engine)? {
+            return Err(Failure::Plugin(pitfalls::failed_init(failure)));
+        }
+        if is_undescribed {
+            bytes = describe::with_interface(&engine, &module, &bytes)?.map_err(Failure::Plugin)?;
+        }
     }
     toolchain::publish(&path, &bytes)?;
     Ok(path)

@@ -47,7 +47,7 @@ pub(super) fn check(path: &Path, is_brief: bool) -> Result<Checked, Failure> {
         ))?;
     }
     for warning in pitfalls::warnings(bytes, module.info()) {
-        warn(warning)?;
+        warn(&warning)?;
     }
     for export in determinism::idle_exports(&engine, module)? {
         warn(&format!(
