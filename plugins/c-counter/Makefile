@@ -8,8 +8,8 @@ CLANG ?= clang
 SDK := ../../sdk/c
 
 # No C library, and no entry point: the host calls `apply` and `query`. The stack comes first in
-# memory, so that its overflow traps instead of overwriting data.
-WASM_FLAGS := --target=wasm32 -ffreestanding -nostdlib -Wl,--no-entry -Wl,--strip-all \
+# memory, so that its overflow traps instead of overwriting data. The names of functions stay, for backtraces.
+WASM_FLAGS := --target=wasm32 -mbulk-memory -ffreestanding -nostdlib -Wl,--no-entry -Wl,--strip-debug \
 	-Wl,-z,stack-size=65536 -Wl,--stack-first
 CFLAGS := -std=c11 -O2 -Wall -Wextra -Werror -I$(SDK)
 

@@ -15,8 +15,11 @@
  *
  * and is built by
  *
- *     clang --target=wasm32 -O2 -ffreestanding -nostdlib -Wl,--no-entry -Wl,-z,stack-size=65536 \
- *         -Wl,--stack-first -o plugin.wasm plugin.c
+ *     clang --target=wasm32 -O2 -mbulk-memory -ffreestanding -nostdlib -Wl,--no-entry \
+ *         -Wl,-z,stack-size=65536 -Wl,--stack-first -o plugin.wasm plugin.c
+ *
+ * With -mbulk-memory, copies of structs and __builtin_memcpy, __builtin_memmove and __builtin_memset become
+ * instructions, so they need no C library. Without -s, the module keeps its functions' names for backtraces.
  *
  * For any other target the functions are ordinary ones, which a test can define.
  */

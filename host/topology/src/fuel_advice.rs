@@ -5,6 +5,7 @@ use crate::meta::MAX_FUEL_PER_COMMAND;
 
 /// The command that sets the fuel, where the keyspace and the plugin are not known.
 pub const ANY_ACTIVATION: &str = "raft-kv-client --keyspace KEYSPACE plugin activate NAME VERSION";
+const PROFILE: &str = " (`raft-kv-plugin bench --profile` shows where the fuel goes)";
 const RAISE: &str = ", or raise the limit with ";
 
 /// Whether [`add`] changes this text.
@@ -33,14 +34,14 @@ pub fn add_for(
     activation: impl FnOnce() -> String,
 ) {
     text.extend(method.into_iter().flat_map(|name| [", in the method ", name]));
-    text.push_str(": do less in one call (page through rows, or use an index)");
+    text.extend([": do less in one call", PROFILE]);
     if limit < MAX_FUEL_PER_COMMAND {
         let higher = (4 * limit).min(MAX_FUEL_PER_COMMAND);
         text.extend([RAISE, &format!("`{} --fuel {higher}`", activation())]);
     }
 }
 
-/// The text without the part that only an operator can act on.
+/// The text without the part that only an author or an operator can act on.
 pub fn for_visitors(text: &str) -> &str {
-    text.split_once(RAISE).map_or(text, |(before, _)| before)
+    text.split_once(PROFILE).map_or(text, |(before, _)| before)
 }

@@ -6,10 +6,17 @@ use super::names::{Scope, pascal};
 use super::types::{Composite, Member, Reader, Type, docs};
 use crate::{Interface, Kind, Method};
 
-/// The errors that the SDK gives for any object.
-const COMMON_ERRORS: [(&str, &str); 2] = [
+/// The errors that the SDK gives for any object, and those that are named after their kind, which no method declares.
+const COMMON_ERRORS: [(&str, &str); 9] = [
     ("invalid_argument", "An argument is wrong, missing or unknown."),
     ("unknown_method", "The running version has no such method."),
+    ("conflict", "Something exists already, or is taken."),
+    ("exhausted", "A bound is reached for now."),
+    ("forbidden", "The caller may not do this."),
+    ("internal", "The plugin or its data has a fault."),
+    ("invalid", "The method refuses an argument."),
+    ("not_found", "The call names something that does not exist."),
+    ("precondition", "The object is not in the state that the call requires."),
 ];
 
 pub(super) struct Model {

@@ -400,10 +400,24 @@ mod stub {
     pub enum ErrorName {
         /// */ """
         Taken,
+        /// Something exists already, or is taken.
+        Conflict,
+        /// A bound is reached for now.
+        Exhausted,
+        /// The caller may not do this.
+        Forbidden,
+        /// The plugin or its data has a fault.
+        Internal,
+        /// The method refuses an argument.
+        Invalid,
         /// An argument is wrong, missing or unknown.
         InvalidArgument,
         /// */ """
         Name,
+        /// The call names something that does not exist.
+        NotFound,
+        /// The object is not in the state that the call requires.
+        Precondition,
         /// */ """
         Self_,
         /// */ """
@@ -416,8 +430,15 @@ mod stub {
         fn parse(name: &str) -> Option<Self> {
             match name {
                 "Taken" => Some(Self::Taken),
+                "conflict" => Some(Self::Conflict),
+                "exhausted" => Some(Self::Exhausted),
+                "forbidden" => Some(Self::Forbidden),
+                "internal" => Some(Self::Internal),
+                "invalid" => Some(Self::Invalid),
                 "invalid_argument" => Some(Self::InvalidArgument),
                 "name" => Some(Self::Name),
+                "not_found" => Some(Self::NotFound),
+                "precondition" => Some(Self::Precondition),
                 "self" => Some(Self::Self_),
                 "taken" => Some(Self::Taken_),
                 "unknown_method" => Some(Self::UnknownMethod),

@@ -169,10 +169,24 @@ export interface Tree_ {
 export type ErrorName =
   /** *\/ """ */
   | "Taken"
+  /** Something exists already, or is taken. */
+  | "conflict"
+  /** A bound is reached for now. */
+  | "exhausted"
+  /** The caller may not do this. */
+  | "forbidden"
+  /** The plugin or its data has a fault. */
+  | "internal"
+  /** The method refuses an argument. */
+  | "invalid"
   /** An argument is wrong, missing or unknown. */
   | "invalid_argument"
   /** *\/ """ */
   | "name"
+  /** The call names something that does not exist. */
+  | "not_found"
+  /** The object is not in the state that the call requires. */
+  | "precondition"
   /** *\/ """ */
   | "self"
   /** *\/ """ */

@@ -77,10 +77,24 @@ mod stub {
     /// The errors that the methods declare.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub enum ErrorName {
+        /// Something exists already, or is taken.
+        Conflict,
+        /// A bound is reached for now.
+        Exhausted,
+        /// The caller may not do this.
+        Forbidden,
+        /// The plugin or its data has a fault.
+        Internal,
+        /// The method refuses an argument.
+        Invalid,
         /// An argument is wrong, missing or unknown.
         InvalidArgument,
+        /// The call names something that does not exist.
+        NotFound,
         /// The hold has timed out, or never existed.
         NotHeld,
+        /// The object is not in the state that the call requires.
+        Precondition,
         /// Another guest holds the seat, or has bought it.
         Taken,
         /// The running version has no such method.
@@ -92,8 +106,15 @@ mod stub {
     impl ErrorName {
         fn parse(name: &str) -> Option<Self> {
             match name {
+                "conflict" => Some(Self::Conflict),
+                "exhausted" => Some(Self::Exhausted),
+                "forbidden" => Some(Self::Forbidden),
+                "internal" => Some(Self::Internal),
+                "invalid" => Some(Self::Invalid),
                 "invalid_argument" => Some(Self::InvalidArgument),
+                "not_found" => Some(Self::NotFound),
                 "not_held" => Some(Self::NotHeld),
+                "precondition" => Some(Self::Precondition),
                 "taken" => Some(Self::Taken),
                 "unknown_method" => Some(Self::UnknownMethod),
                 "wrong_token" => Some(Self::WrongToken),

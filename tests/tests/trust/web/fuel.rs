@@ -12,7 +12,8 @@ fn running_out_of_fuel_names_the_method_and_a_command_that_helps() {
     let site = Site::start(open_to_page());
     let run = |line: &str| cli::run(&site.node.endpoint(), line.split(' '));
     assert_eq!(run("plugin activate mirror 0.1.0 --force --fuel 10").code, 0);
-    let remedy = ": do less in one call (page through rows, or use an index)";
+    let remedy =
+        ": do less in one call (`raft-kv-plugin bench --profile` shows where the fuel goes)";
     let raise = "`raft-kv-client --keyspace default plugin activate mirror 0.1.0 --fuel 40`";
     for (route, body, method) in [
         (COUNT, "", "count"),
@@ -34,7 +35,7 @@ fn running_out_of_fuel_names_the_method_and_a_command_that_helps() {
         500,
         &format!("fuel{remedy}"),
     );
-    assert_refused(&site.call(&token("ada", 600), SAY, &[], ""), 500, &format!("say{remedy}\""));
+    assert_refused(&site.call(&token("ada", 600), SAY, &[], ""), 500, "say: do less in one call\"");
     let line = raise.trim_matches('`').strip_prefix("raft-kv-client ").unwrap();
     assert_eq!(run(&format!("{line}0000")).code, 0);
     assert_eq!(site.send(SAY, &[], b"").status, 200);
