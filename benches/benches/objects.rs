@@ -25,6 +25,15 @@ const KEYS: u64 = 10_000;
 /// Rounds, and the calls of each run.
 const SIZE: (usize, usize) = (51, 256);
 
+/// An object whose query fills a vector.
+const FILLER: &str = "use raft_kv_sdk::prelude::*;
+#[object]
+pub struct Filler { unused: u8 }
+#[methods]
+impl Filler {
+    pub fn fill(&self, kib: u32) -> usize { std::hint::black_box(Vec::from_iter(0..kib * 256)).len() }
+}";
+
 /// A plugin's command, in which `#` stands for a new number, and its query.
 type Calls = (&'static str, &'static str);
 
@@ -81,10 +90,18 @@ fn built(project: &Path) -> Vec<u8> {
 }
 
 fn counter_of(template: Template) -> Vec<u8> {
+    module_of(template, None)
+}
+
+/// The module of a new project, with another `src/lib.rs` if one is given.
+fn module_of(template: Template, source: Option<&str>) -> Vec<u8> {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{template:?}"));
     let fresh = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder can be made");
     let project = fresh.path().join("counter");
     template.make("counter", &project, Some(&own_sdk())).expect("a project can be made");
+    if let Some(source) = source {
+        fs::write(project.join("src/lib.rs"), source).expect("a source can be written");
+    }
     if !project.join("target").exists() {
         // Keeps the build artifacts for the next run.
         fs::create_dir_all(&folder).expect("a folder can be made");
@@ -122,6 +139,23 @@ fn languages(name: &str, native: StandIn, [rust, script]: [&[u8]; 2], calls: Cal
     );
 }
 
+/// Prints the time of calls that allocate, beside one that does not. A call that grows the memory is much slower.
+fn allocations() {
+    let module = module_of(Template::Objects, Some(FILLER));
+    let subject = |query| Subject::new(Fixture::with_module(&module), ("", query));
+    let mut empty = subject(r#"fill {"kib":0}"#);
+    println!("\n| a Rust call that allocates | time | without the allocation |\n|---|---|---|");
+    for (size, query) in [
+        ("48 KiB", r#"fill {"kib":48}"#),
+        ("64 KiB", r#"fill {"kib":64}"#),
+        ("512 KiB", r#"fill {"kib":512}"#),
+    ] {
+        let mut filler = subject(query);
+        let row = compare(size, SIZE, || filler.queries(), || empty.queries());
+        println!("| {size} | {:.1} µs | {:.1} µs |", row.plugin / 1e3, row.native / 1e3);
+    }
+}
+
 // The node's allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -142,6 +176,8 @@ fn main() {
         let Row { what, plugin, native, ratio } = row;
         println!("| {what} | {:.2} µs | {:.2} µs | {ratio:.2} |", plugin / 1e3, native / 1e3);
     }
+
+    allocations();
 
     println!("\n| | native | Rust | TypeScript | TypeScript / Rust |\n|---|---|---|---|---|");
     languages("counter", stand_in::of::<Objects<counter::Counter>>(), [&object, &script], add);

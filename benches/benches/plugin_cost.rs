@@ -11,9 +11,10 @@
 use std::hint::black_box;
 
 use raft_kv_benches::{
-    Fixture, NativeMachine, PutLog, Replicas, Row, apply, assert_equal_to_native, compare,
+    Fixture, GROUP, NativeMachine, PutLog, Replicas, Row, apply, assert_equal_to_native, compare,
     get_request, process_seconds, scan_request, seconds,
 };
+use raft_kv_engine::{Freshness, Query, QueryReply};
 use raft_lite::StateMachine;
 
 // The node's allocator.
@@ -50,8 +51,8 @@ fn puts(fixture: fn() -> Fixture, batch: usize, commands: usize) -> Row {
     )
 }
 
-/// Gets, and scans of thirty rows.
-fn reads(fixture: fn() -> Fixture) -> [Row; 2] {
+/// Gets, singly and as the client library sends them, and scans of thirty rows. Native gets are always single.
+fn reads(fixture: fn() -> Fixture) -> [Row; 3] {
     let (plugin, native) = (fixture(), NativeMachine::new());
     let mut log = PutLog::new(KEYS, VALUE_BYTES);
     for _ in 0..400 {
@@ -63,17 +64,32 @@ fn reads(fixture: fn() -> Fixture) -> [Row; 2] {
     let ask = |slot, request| {
         black_box(plugin.query(slot, request));
     };
+    let native_gets = || {
+        seconds(|| {
+            for (slot, request) in keys.iter().map(|key| get_request(key)) {
+                black_box(native.get(slot, &request));
+            }
+        })
+    };
     let get = compare(
         "get",
         (ROUNDS, keys.len()),
         || seconds(|| keys.iter().map(|key| get_request(key)).for_each(|(s, r)| ask(s, r))),
-        || {
-            seconds(|| {
-                for (slot, request) in keys.iter().map(|key| get_request(key)) {
-                    black_box(native.get(slot, &request));
-                }
-            })
-        },
+        native_gets,
+    );
+    let ask_at_once = |keys: &[Vec<u8>]| {
+        let query = |(slot, request)| Query { slot, request, key: None, caller: None };
+        let queries = Vec::from_iter(keys.iter().map(|key| query(get_request(key))));
+        let reader = plugin.machine.reader(GROUP, Freshness::Latest).expect("the shard is here");
+        let replies = reader.query(&queries, true).expect("it runs").replies;
+        assert!(replies.iter().all(|reply| matches!(reply, QueryReply::Done(Ok(_)))));
+        assert_eq!(replies.len(), keys.len());
+    };
+    let batched = compare(
+        "get, batches of 64",
+        (ROUNDS, keys.len()),
+        || seconds(|| keys.chunks(64).for_each(ask_at_once)),
+        native_gets,
     );
     let scans: Vec<_> = keys.iter().take(500).map(|key| scan_request(key, 30)).collect();
     let scan = compare(
@@ -88,7 +104,7 @@ fn reads(fixture: fn() -> Fixture) -> [Row; 2] {
             })
         },
     );
-    [get, scan]
+    [get, batched, scan]
 }
 
 /// Puts through three replicas in one process: Raft, its log with fsync, and the state machine, but no network.

@@ -32,7 +32,7 @@ MAIN_LOSSES = [
     ("put, 1 caller", "peers", ("put 1", CLIENT), "rate"),
     ("loading {records:,} records", "real-size", ("load", "RaftKV"), "written"),
 ]
-PLUGIN_WORKS = {"put, batches of 64": "batched put", "get": "get"}
+PLUGIN_WORKS = {"put, batches of 64": "batched put", "get": "get", "get, batches of 64": "batched get"}
 # Figures in which less is better. Of two with one title, the later counts if it was measured.
 COSTS = {
     "p99": "p99",
