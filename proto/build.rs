@@ -74,6 +74,7 @@ fn main() -> Result<()> {
         "history",
         "live",
         "locks",
+        "recorded_calls",
         "workflows",
         "transactions",
         "users",

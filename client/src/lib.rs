@@ -117,8 +117,8 @@ mod watch;
 pub use admin::{
     Activation, ActivationPreview, Admin, Before, Change, ChangeStream, ClusterState,
     CreatedKeyspace, Grantee, Grants, JoinToken, NewKeyspace, NewToken, OldTokens, PluginDetails,
-    Quota, RebuildPreview, Removal, Rollback, ShardCheck, ShardStream, TimeChange, Upload,
-    UserRights, Users,
+    Quota, RebuildPreview, RecordFolder, Recording, Removal, Rollback, ShardCheck, ShardStream,
+    TimeChange, Upload, UserRights, Users,
 };
 pub use atomic::{Atomic, AtomicOutcome};
 pub use client::{ClientBuilder, RaftKVClient};
@@ -154,6 +154,7 @@ pub use raft_kv_proto::v1::{
     HistorySpan, ListHistoryResponse, OpenMomentResponse, PurgeHistoryResponse, PurgingNode,
     RestoreObjectResponse,
 };
+pub use raft_kv_proto::v1::{MethodCounts, PollCallsResponse, RecordedCall};
 pub use raft_kv_tls::{ClientTls, TlsError};
 pub use scan::{Scan, ScanPages, ScanStream};
 pub use transaction::{Call, CallHandle, Committed, Transaction, TransactionError};

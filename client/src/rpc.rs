@@ -11,8 +11,9 @@ use raft_kv_proto::{
     v1::{
         RoutingRequest, admin_client::AdminClient, cuts_client::CutsClient,
         history_client::HistoryClient, kv_client::KvClient, objects_client::ObjectsClient,
-        state_machine_client::StateMachineClient, transactions_client::TransactionsClient,
-        users_client::UsersClient, workflows_client::WorkflowsClient,
+        recorded_calls_client::RecordedCallsClient, state_machine_client::StateMachineClient,
+        transactions_client::TransactionsClient, users_client::UsersClient,
+        workflows_client::WorkflowsClient,
     },
 };
 use tonic::{
@@ -146,6 +147,11 @@ pub(crate) fn cuts(channel: Connection) -> CutsClient<Connection> {
 /// The service for history over a connection.
 pub(crate) fn history(channel: Connection) -> HistoryClient<Connection> {
     HistoryClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
+}
+
+/// The service for recorded calls over a connection.
+pub(crate) fn recorded_calls(channel: Connection) -> RecordedCallsClient<Connection> {
+    RecordedCallsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 /// The administrator's service over a connection.

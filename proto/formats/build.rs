@@ -8,6 +8,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     prost_build::Config::new()
         .bytes([".raftkv.peer"])
+        .boxed(".raftkv.peer.RecordsOrder.candidate")
         .btree_map([".raftkv.peer.ZoneTable"])
         .compile_fds(descriptors)?;
     Ok(())

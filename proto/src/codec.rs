@@ -64,11 +64,13 @@ fn lists_of(message: TypeId) -> Option<(&'static str, &'static [Field])> {
             Nested(5, &[List(2)]),
             Nested(50, &[Packed(2)]),
             Nested(70, &[Packed(3), Nested(6, &[Packed(5)])]),
+            Nested(115, &[Nested(4, &[List(2)]), List(5)]),
         ],
     )];
     const MEET: &[Field] = &[Nested(3, &[List(1)])];
     const PIPELINE: &[Field] = &[Nested(8, ATOMIC)];
     const SLOTS: &[Field] = &[Packed(3)];
+    const CANDIDATE: &[Field] = &[Nested(3, &[List(3)])];
     const FIRST: &[Field] = &[List(1)];
     const SECOND: &[Field] = &[List(2)];
     const THIRD: &[Field] = &[List(3)];
@@ -81,6 +83,7 @@ fn lists_of(message: TypeId) -> Option<(&'static str, &'static [Field])> {
         (TypeId::of::<v1::SplitShardRequest>(), "new_shards", SECOND),
         (TypeId::of::<v1::MergeShardsRequest>(), "sources", FIRST),
         (TypeId::of::<v1::ActivatePluginRequest>(), "shards", THIRD),
+        (TypeId::of::<v1::PollCallsRequest>(), "shards", CANDIDATE),
         (TypeId::of::<v1::RollBackPluginRequest>(), "shards", SECOND),
         (TypeId::of::<v1::TakeCutRequest>(), "keyspaces", FIRST),
         (TypeId::of::<v1::SubscribeRequest>(), "queries", FIRST),

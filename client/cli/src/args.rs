@@ -50,7 +50,7 @@ pub use lock::Lock;
 pub use log_level::LogLevel;
 pub use object::{Method, ObjectCommand, RestoreObjects};
 pub use outbox::OutboxCommand;
-pub use plugin::{Activate, Call, Checks, Logs, PluginCommand, RollBack, Rows};
+pub use plugin::{Activate, Call, Checks, Faults, Logs, PluginCommand, Record, RollBack, Rows};
 pub use timer::TimerCommand;
 pub use user::{
     AddUser, AuthCommand, ImportUsers, Revoke, Rights, Rotate, TokenLifetime, UserCommand, Users,
@@ -175,6 +175,7 @@ pub struct Args {
 impl Args {
     /// Reads the arguments and the environment.
     pub fn read(arguments: &[OsString]) -> Result<Self, clap::Error> {
+        let arguments = &plugin::with_recorded_key(arguments)[..];
         // In `put KEY --json` and `call KEY -o`, the last word is data.
         let mut command = Self::command();
         let matches = command.clone().try_get_matches_from(arguments).or_else(|_| {

@@ -20,6 +20,7 @@ mod manual;
 mod object;
 mod outbox;
 mod plugin;
+mod recorded_calls;
 mod roles;
 mod slot_locks;
 mod status;

@@ -104,6 +104,9 @@ pub enum Failure {
     Import { stopped: Box<Stopped>, file: Option<String> },
     #[error("cannot use a temporary file: set TMPDIR to a folder with more room")]
     TemporaryFile(#[source] io::Error),
+    /// The error names the file or the folder.
+    #[error("{0}")]
+    Records(io::Error),
     #[error("cannot write to stdout")]
     Output(#[from] io::Error),
     #[error("cannot write to stdout, so the output is incomplete")]
@@ -153,7 +156,7 @@ impl Failure {
                 (Exit::NotServed, "still_running")
             }
             Self::Output(_) | Self::Cut(_) => (Exit::NotServed, "output_failed"),
-            Self::TemporaryFile(_) => (Exit::NotServed, "file_failed"),
+            Self::TemporaryFile(_) | Self::Records(_) => (Exit::NotServed, "file_failed"),
             Self::Unconfirmed(_) => (Exit::NotServed, "unconfirmed"),
             Self::OtherPlugin(_) => (Exit::NotServed, "other_plugin"),
             Self::NotStopped { was_lost: false, .. } => (Exit::NotServed, "still_running"),

@@ -172,7 +172,12 @@ fn effect_of(command: &Command) -> Effect {
         | Command::Shard(Shard::Change(ShardChange::Rebuild { dry_run: true, .. }))
         | Command::Node(NodeCommand::List)
         | Command::Plugin(
-            Plugin::List | Plugin::Status { .. } | Plugin::Logs(_) | Plugin::Rows(_),
+            Plugin::List
+            | Plugin::Status { .. }
+            | Plugin::Logs(_)
+            | Plugin::Faults(_)
+            | Plugin::Record(_)
+            | Plugin::Rows(_),
         )
         | Command::Operation(OperationCommand::List | OperationCommand::Show { .. })
         | Command::Balancer(BalancerCommand::Status)

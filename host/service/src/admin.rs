@@ -16,6 +16,7 @@ mod lacking;
 mod operation;
 mod placement;
 mod readiness;
+mod recordings;
 mod scrape;
 mod shard;
 mod shipped;
@@ -49,6 +50,7 @@ pub use keyspace::KeyspaceFront;
 pub use operation::{OperationFront, RemovalPreview, split_request};
 pub use placement::Placement;
 pub use readiness::{Readiness, UnavailableShard};
+pub use recordings::{CallPoll, Recordings};
 pub use scrape::Scraper;
 pub use shard::{Checksum, RebuildPreview, ReplicaView, ShardFront, TimeChange};
 pub use status::{MemberStatus, NodeStatus, ShardStatus, Slots, StatusFront};
@@ -75,6 +77,7 @@ pub struct AdminFront {
     pub faults: Arc<Faults>,
     pub differences: Arc<Differences>,
     pub inspection: Arc<Inspection>,
+    pub recordings: Arc<Recordings>,
     pub scraper: Arc<Scraper>,
     node_id: String,
     meta_client: Arc<MetaClient>,
@@ -114,6 +117,7 @@ impl AdminFront {
             users: UserFront::new(layers, &confirmations),
             status: StatusFront::new(layers),
             inspection: Inspection::new(layers, orders),
+            recordings: Recordings::new(layers, orders, &switches),
             scraper: Scraper::new(
                 layers,
                 &readiness,

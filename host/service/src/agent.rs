@@ -20,7 +20,7 @@ use std::sync::Arc;
 use raft_kv_controller::BalancerConfig;
 
 use super::{LocalNode, Moments, ObjectFront, RequestRouter};
-use inspect::Inspector;
+use inspect::{Inspector, Recorder};
 use outbox::OutboxSearch;
 use plugins::Trials;
 use replicas::{Founder, Replicas};
@@ -29,8 +29,10 @@ pub use control::Control;
 pub(super) use cut::{Cuts, LONGEST_PAUSE, ranges_in, shard_position};
 pub use dispatch::Dispatcher;
 pub use health::Health;
+#[cfg(test)]
+pub(super) use inspect::NumberedCall;
 pub use inspect::{History, NodeHistory, NodeSample};
-pub(super) use inspect::{Locks, oldest_locks};
+pub(super) use inspect::{Locks, NodeRecords, oldest_locks};
 pub use members::{LevelKeeper, LevelView, ZoneKeeper};
 pub(super) use orders::Orders;
 pub(super) use outbox::Backlogs;
@@ -85,6 +87,7 @@ impl NodeAgent {
             &zones,
             &cuts,
             &Inspector::new(layers),
+            &Recorder::new(layers),
             &history,
             &locks,
             &OutboxSearch::new(layers),

@@ -265,6 +265,9 @@ impl Class {
             ("admin", Some("plugin-log" | "timer")) if is_read => {
                 traced("/admin/{call}").role_in_keyspace(Role::Admin).audited(Audit::Read)
             }
+            ("admin", Some("recorded-calls")) => {
+                traced("/admin/{call}").role_in_keyspace(Role::Admin).audited(Audit::Read)
+            }
             ("admin", Some("timer/retry" | "timer/drop")) if !is_read => {
                 traced("/admin/{call}").role_in_keyspace(Role::Admin).audited(Audit::Change)
             }
@@ -339,6 +342,7 @@ impl Class {
                 traced.role_in_keyspace(Role::Admin).audited(Audit::Change)
             }
             ("raftkv.v1.Admin", "PluginLogs")
+            | ("raftkv.v1.RecordedCalls", "Poll")
             | ("raftkv.v1.Timers" | "raftkv.v1.Outbox" | "raftkv.v1.CallLog", "List") => {
                 traced.role_in_keyspace(Role::Admin).audited(Audit::Read)
             }

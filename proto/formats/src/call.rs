@@ -7,8 +7,8 @@ use crate::peer::{
     FenceOrder, FlushOrder, FoundOrder, HistoryOrder, LevelOrder, LevelReport, ListOrder,
     LocksOrder, LookOrder, MetaVersionOrder, MoveAnswer, MoveOrder, NodeReport, Order,
     OrderResponse, OutboxOrder, PastOrder, PastReport, PluginLogOrder, QueryAnswer, QueryOrder,
-    RecallOrder, ReplicaReport, ReportOrder, RoomOrder, SlotIndexes, SwitchTrial, TransferOrder,
-    TrySwitchOrder, WaitOrder, ZoneTable, order::Kind,
+    RecallOrder, RecordsOrder, ReplicaReport, ReportOrder, RoomOrder, SlotIndexes, SwitchTrial,
+    TransferOrder, TrySwitchOrder, WaitOrder, ZoneTable, order::Kind,
 };
 
 /// An order from one node to another, and the type of its reply.
@@ -104,6 +104,7 @@ call!(WaitOrder, Wait, required slot: SlotIndexes);
 call!(ActivityOrder, Activity, view: Bytes);
 call!(HistoryOrder, History, view: Bytes);
 call!(PluginLogOrder, PluginLog, view: Bytes);
+call!(RecordsOrder, Records, view: Bytes);
 call!(OutboxOrder, Outbox, view: Bytes);
 call!(ListOrder, List, view: Bytes);
 call!(LocksOrder, Locks, view: Bytes);

@@ -1,10 +1,15 @@
 //! The commands that manage and call plugins.
 
-use std::{ffi::OsString, path::PathBuf, time::Duration};
+use std::{
+    ffi::OsString,
+    os::unix::ffi::{OsStrExt, OsStringExt},
+    path::PathBuf,
+    time::Duration,
+};
 
-use clap::Subcommand;
+use clap::{CommandFactory, Subcommand};
 
-use super::{Config, Key, wait};
+use super::{Args, Config, Key, wait, with_json_flags};
 
 #[derive(Debug, Subcommand)]
 pub enum PluginCommand {
@@ -33,6 +38,10 @@ pub enum PluginCommand {
     },
     /// Print the latest log lines and faults of the keyspace's plugin, from all nodes.
     Logs(Logs),
+    /// List the calls that have failed recently, and save them for `raft-kv-plugin replay`.
+    Faults(Faults),
+    /// Save the calls of one key for a while, whether they fail or not, for `raft-kv-plugin replay`.
+    Record(Record),
     /// Print the rows that the keyspace's plugin has stored: slot, key and value, escaped as by `scan`.
     Rows(Rows),
 }
@@ -51,6 +60,58 @@ pub struct Logs {
     /// Only the failures of calls.
     #[arg(long)]
     pub failures: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Faults {
+    /// Save each call as a file in this folder. The files hold the call's arguments and the rows that it read.
+    #[arg(long, value_name = "FOLDER")]
+    pub save: Option<PathBuf>,
+    /// Print whole backtraces, not only the innermost function.
+    #[arg(long)]
+    pub backtrace: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Record {
+    /// The object's key, or the routing key. Without this option, the first --key after `record` names it.
+    #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
+    pub object: OsString,
+    /// How long to record.
+    #[arg(long = "for", value_name = "DURATION", value_parser = wait, default_value = "1m")]
+    pub time: Duration,
+    /// The folder for the files. The files hold the call's arguments and the rows that it read.
+    #[arg(long, value_name = "FOLDER", default_value = "records")]
+    pub save: PathBuf,
+    /// Print whole backtraces, not only the innermost function.
+    #[arg(long)]
+    pub backtrace: bool,
+}
+
+/// Turns the `--key` of `plugin record` into `--object`. Clap cannot tell it from the global option for TLS.
+pub(super) fn with_recorded_key(arguments: &[OsString]) -> Vec<OsString> {
+    let value_of = |word: &OsString, option: &[u8]| {
+        let rest = word.as_bytes().strip_prefix(option)?;
+        (rest.is_empty() || rest.starts_with(b"=")).then(|| rest.to_vec())
+    };
+    let mut arguments = arguments.to_vec();
+    if !arguments.iter().any(|word| word == "record") {
+        return arguments;
+    }
+    // In `put plugin record --key FILE`, the two words are data.
+    let command = with_json_flags(Args::command()).ignore_errors(true);
+    let command = command.try_get_matches_from(&arguments).ok();
+    let plugin = command.as_ref().and_then(|command| command.subcommand_matches("plugin"));
+    if plugin.is_some_and(|plugin| plugin.subcommand_name() == Some("record"))
+        && !arguments.iter().any(|word| value_of(word, b"--object").is_some())
+    {
+        let own = arguments.iter_mut().skip_while(|word| **word != "record");
+        let mut keys = own.filter_map(|word| Some((value_of(word, b"--key")?, word)));
+        if let Some((rest, word)) = keys.next() {
+            *word = OsString::from_vec([b"--object".as_slice(), &rest].concat());
+        }
+    }
+    arguments
 }
 
 #[derive(Debug, clap::Args)]

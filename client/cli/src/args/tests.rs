@@ -41,6 +41,27 @@ fn the_canary_time_has_two_names_and_requires_a_canary() {
 }
 
 #[test]
+fn the_key_of_a_recording_is_not_the_key_of_a_certificate() {
+    let read = |line: &str| {
+        let words =
+            Vec::from_iter([PROGRAM].into_iter().chain(line.split(' ')).map(OsString::from));
+        Args::try_parse_from(plugin::with_recorded_key(&words)).unwrap()
+    };
+    for (line, private_key) in [
+        ("plugin record --key c1 --for 5m", None),
+        ("plugin record --key=c1 --key tls.pem", Some("tls.pem")),
+        ("--key tls.pem plugin record --key c1", Some("tls.pem")),
+        ("plugin record --key tls.pem --object c1", Some("tls.pem")),
+    ] {
+        let args = read(line);
+        assert_eq!(args.credentials.private_key, private_key.map(Into::into), "{line}");
+        let Command::Plugin(PluginCommand::Record(record)) = args.command else { panic!("{line}") };
+        assert_eq!(record.object, "c1", "{line}");
+    }
+    assert!(read("put plugin record --key tls.pem").credentials.private_key.is_some());
+}
+
+#[test]
 fn global_options_may_follow_the_lines_of_an_atomic_batch() {
     let args = Args::try_parse_from([PROGRAM, "atomic", "get k", "--output", "json"]).unwrap();
     assert_eq!(args.output, Output::Json);

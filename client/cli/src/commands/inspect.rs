@@ -103,7 +103,7 @@ fn label_of(call: &CallLogLine) -> String {
 }
 
 /// Whether the error is not retryable.
-fn is_refusal(error: &Error) -> bool {
+pub(super) fn is_refusal(error: &Error) -> bool {
     matches!(
         error,
         Error::NotFound { .. } | Error::PermissionDenied { .. } | Error::Unauthenticated { .. }
@@ -164,11 +164,16 @@ pub async fn plugin_logs(remote: &Remote, printer: &mut Printer, logs: Logs) -> 
     Ok(())
 }
 
+/// The time of a call, in UTC.
+pub(super) fn time_of(unix_ms: u64) -> String {
+    // The formatter ends with the year 9999.
+    let time = UNIX_EPOCH + Duration::from_millis(unix_ms.min(253_402_300_799_999));
+    humantime::format_rfc3339_millis(time).to_string()
+}
+
 fn print_line(printer: &mut Printer, (line, call): &Line, names_call: bool) -> Result {
     let PluginLogLine { level, plugin, slot, text, .. } = line;
-    // The formatter ends with the year 9999.
-    let time = UNIX_EPOCH + Duration::from_millis(line.unix_ms.min(253_402_300_799_999));
-    let time = humantime::format_rfc3339_millis(time).to_string();
+    let time = time_of(line.unix_ms);
     match printer.output {
         Output::Text => {
             write!(printer.out, "{time} {level:<5} {plugin}: ")?;

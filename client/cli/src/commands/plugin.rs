@@ -8,6 +8,7 @@ use super::{
     cluster::{now, print_end},
     inspect::{plugin_logs, plugin_rows},
     note, payload,
+    recorded_calls::{faults, record},
     switch::{activate, roll_back},
 };
 use crate::{
@@ -22,6 +23,8 @@ const LITTLE_FUEL: u64 = 10_000;
 pub async fn plugin(remote: &Remote, printer: &mut Printer, command: PluginCommand) -> Result {
     match command {
         PluginCommand::Logs(logs) => plugin_logs(remote, printer, logs).await,
+        PluginCommand::Faults(asked) => faults(remote, printer, asked).await,
+        PluginCommand::Record(asked) => record(remote, printer, asked).await,
         PluginCommand::Rows(rows) => plugin_rows(remote, printer, rows).await,
         PluginCommand::List => {
             let plugins = remote.admin().await?.plugin_details().await?;

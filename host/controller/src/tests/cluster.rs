@@ -361,6 +361,7 @@ impl Cluster {
             | Kind::Backlog(_)
             | Kind::Locks(_)
             | Kind::List(_)
+            | Kind::Records(_)
             | Kind::PluginLog(_) => {
                 panic!("the controller reads no data")
             }

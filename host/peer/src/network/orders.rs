@@ -109,8 +109,10 @@ impl Network {
     pub async fn order(&self, to: NodeId, order: Order) -> Result<OrderResponse, RequestError> {
         let (peer, hello) = self.reach(to)?;
         let node = peer.config.node_id.clone();
-        let is_inspection =
-            matches!(order.kind, Some(Kind::Activity(_) | Kind::History(_) | Kind::PluginLog(_)));
+        let is_inspection = matches!(
+            order.kind,
+            Some(Kind::Activity(_) | Kind::History(_) | Kind::PluginLog(_) | Kind::Records(_))
+        );
         if peer.is_connected() && !peer.is_up() && !is_inspection {
             return Err(RequestError::Unavailable(format!("node {node}: {BAD_DISK}")));
         }

@@ -8,15 +8,15 @@ use raft_kv_proto::v1::{
     ActivityOrder, BacklogOrder, CatchUpOrder, ChangeOrder, CutOrder, FenceOrder, FlushOrder,
     FoundOrder, HistoryOrder, LevelOrder, ListOrder, LocksOrder, LookOrder, MetaVersionOrder,
     MoveAnswer, MoveOrder, Order, OrderResponse, OutboxOrder, PastOrder, PluginLogOrder,
-    QueryOrder, RecallOrder, ReportOrder, RoomOrder, TransferOrder, WaitOrder, ZoneTable,
-    order::Kind,
+    QueryOrder, RecallOrder, RecordsOrder, ReportOrder, RoomOrder, TransferOrder, WaitOrder,
+    ZoneTable, order::Kind,
 };
 use raft_lite::{GroupId, RequestError};
 use tokio::task;
 
 use super::{
-    Backlogs, Cuts, Founder, History, Inspector, Leaderships, Locks, OutboxSearch, Replicas,
-    Trials, ZoneKeeper, members::level_here, replicas::catch_up_here,
+    Backlogs, Cuts, Founder, History, Inspector, Leaderships, Locks, OutboxSearch, Recorder,
+    Replicas, Trials, ZoneKeeper, members::level_here, replicas::catch_up_here,
 };
 use crate::{ObjectFront, part::part};
 
@@ -32,6 +32,7 @@ part! {
             zones: Arc<ZoneKeeper>,
             cuts: Arc<Cuts>,
             inspector: Arc<Inspector>,
+            recorder: Arc<Recorder>,
             history: Arc<History>,
             locks: Arc<Locks>,
             search: Arc<OutboxSearch>,
@@ -101,6 +102,9 @@ impl Dispatcher {
             Kind::Activity(_) => Ok(ActivityOrder::respond(self.inspector.activity_here())),
             Kind::History(_) => Ok(HistoryOrder::respond(self.history.history_here())),
             Kind::PluginLog(order) => Ok(PluginLogOrder::respond(self.inspector.log_here(&order))),
+            Kind::Records(order) => {
+                self.recorder.records_here(order).await.map(RecordsOrder::respond)
+            }
             Kind::Outbox(order) => {
                 self.search.search_outbox_here(order).await.map(OutboxOrder::respond)
             }

@@ -2,6 +2,7 @@
 
 mod history;
 mod locks;
+mod recorder;
 
 use bytes::Bytes;
 use prost::Message;
@@ -16,6 +17,9 @@ use crate::{
 
 pub use history::{History, NodeHistory, NodeSample};
 pub(crate) use locks::{Locks, oldest_locks};
+#[cfg(test)]
+pub(crate) use recorder::NumberedCall;
+pub(crate) use recorder::{NodeRecords, Recorder};
 
 /// The most shards in each list of a node's activity.
 const MAX_SHARDS: usize = 10_000;

@@ -3,6 +3,7 @@
 pub(super) mod backup;
 mod cuts;
 mod history;
+mod recorded_calls;
 mod switch;
 mod users;
 mod wire;
@@ -18,6 +19,7 @@ use raft_kv_proto::{
         admin_server::{Admin, AdminServer},
         cuts_server::CutsServer,
         history_server::HistoryServer,
+        recorded_calls_server::RecordedCallsServer,
         users_server::UsersServer,
     },
 };
@@ -60,7 +62,9 @@ pub(super) fn routes(parts: &Parts) -> Routes {
     let history = HistoryServer::new(history::HistoryApi(Arc::clone(&parts.admin.history)))
         .max_decoding_message_size(MESSAGE_BYTES);
     let router = Routes::new(server).add_service(cuts).add_service(users).add_service(history);
-    let router = router.into_axum_router();
+    let calls = recorded_calls::RecordedCallsApi(Arc::clone(&parts.admin.recordings));
+    let calls = RecordedCallsServer::new(calls).max_decoding_message_size(MESSAGE_BYTES);
+    let router = router.add_service(calls).into_axum_router();
     let router = router.route_layer(middleware::from_fn(name_limit));
     let router = router.route_layer(middleware::from_fn(keep_request_id));
     let router = router.route_layer(middleware::from_fn(keep_caller));

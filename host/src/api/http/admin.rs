@@ -10,6 +10,7 @@ mod join_token;
 mod keyspace;
 mod level;
 mod plugin;
+mod recorded_calls;
 mod request;
 mod users;
 
@@ -70,6 +71,7 @@ struct Description;
 
 pub(super) fn add_to(routes: Routes) -> Routes {
     let routes = grants::add_to(keyspace::add_to(join_token::add_to(level::add_to(routes))));
+    let routes = recorded_calls::add_to(routes);
     operation::table::add_to(plugin::add_to(users::add_to(history::add_to(routes))))
         .describe::<Description>()
         .serve(Get, "/admin/cluster", cluster)

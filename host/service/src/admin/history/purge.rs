@@ -57,9 +57,9 @@ impl HistoryFront {
         }
     }
 
-    /// After each purge, has this node's replicas apply the deletes that preceded it, and drops the events in its
-    /// memory, whose budget is `event_bytes`. Its scrub waits for that, and while `hindrance` names a copy from
-    /// before the purge.
+    /// After each purge, has this node's replicas apply the deletes that preceded it, and drops the recorded calls
+    /// and the events in its memory; the events' budget is `event_bytes`. Its scrub waits for that, and while
+    /// `hindrance` names a copy from before the purge.
     pub async fn follow_purges(
         self: Arc<Self>,
         event_bytes: usize,
@@ -82,6 +82,9 @@ impl HistoryFront {
                 sleep(RETRY_AFTER).await;
             } else {
                 self.drop_events(event_bytes);
+                for space in self.routing.table().keyspaces() {
+                    self.machine.forget_calls(space.keyspace.id.0);
+                }
                 history.note_caught_up(asked);
                 known = asked;
             }

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeSet,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -13,7 +14,7 @@ use raft_kv_proto::{
     v1::{ChangedRow, SwitchTrial},
 };
 use raft_kv_storage::{Allowance, PluginId, ShardDescriptor};
-use raft_kv_topology::meta::{Activation, Request, RollBackRequest};
+use raft_kv_topology::meta::{Activation, MetaState, Request, RollBackRequest};
 use serde::Serialize;
 
 use super::{SwitchFront, SwitchOptions};
@@ -124,6 +125,27 @@ impl SwitchFront {
         self.plugins.await_plugin(name, version, &Vec::from_iter(nodes)).await
     }
 
+    /// Completes and checks the activation of a dry run or a shadow trial. Gives the copy of meta that it was
+    /// checked against, and its plugin.
+    pub(crate) async fn prepare_trial(
+        &self,
+        activation: &mut Activation,
+        options: SwitchOptions,
+    ) -> Result<(Arc<MetaState>, PluginId), ServiceError> {
+        self.keep_limits(activation, options).await;
+        self.check_caps(activation.keyspace, activation.allowance()).await?;
+        let Activation { keyspace, plugin, version, shards, canary, .. } = &*activation;
+        let copy = self.meta.copy().clone();
+        let canary = canary.iter().map(|canary| &canary.shard);
+        for name in shards.iter().chain(canary.filter(|name| copy.shard_named(name).is_ok())) {
+            copy.shard_in(*keyspace, name)?;
+        }
+        activation.check_limits()?;
+        let shards: Vec<&ShardDescriptor> = copy.shards_among(*keyspace, shards).collect();
+        let plugin = self.plugin_to_try(plugin, version, &shards).await?;
+        Ok((Arc::clone(&copy), plugin))
+    }
+
     /// Dry-runs an activation on each shard's current state.
     ///
     /// # Errors
@@ -133,18 +155,9 @@ impl SwitchFront {
         mut activation: Activation,
         options: SwitchOptions,
     ) -> Result<DryRun, ServiceError> {
-        self.keep_limits(&mut activation, options).await;
-        self.check_caps(activation.keyspace, activation.allowance()).await?;
-        let Activation { keyspace, plugin, version, shards, canary, config, .. } = &activation;
-        let copy = self.meta.copy().clone();
-        let canary = canary.iter().map(|canary| &canary.shard);
-        for name in shards.iter().chain(canary.filter(|name| copy.shard_named(name).is_ok())) {
-            copy.shard_in(*keyspace, name)?;
-        }
-        activation.check_limits()?;
-        let shards: Vec<&ShardDescriptor> = copy.shards_among(*keyspace, shards).collect();
-        let plugin = self.plugin_to_try(plugin, version, &shards).await?;
-        let switches = Vec::from_iter(shards.into_iter().map(|shard| Switch {
+        let (copy, plugin) = self.prepare_trial(&mut activation, options).await?;
+        let Activation { keyspace, shards, config, .. } = &activation;
+        let switches = Vec::from_iter(copy.shards_among(*keyspace, shards).map(|shard| Switch {
             shard,
             plugin,
             allowance: activation.allowance(),

@@ -64,7 +64,7 @@ impl AdminApi {
     }
 }
 
-fn options_of(request: &v1::ActivatePluginRequest) -> SwitchOptions {
+pub(super) fn options_of(request: &v1::ActivatePluginRequest) -> SwitchOptions {
     let mut options = SwitchOptions::new(wait(request.timeout_ms));
     options.allow_breaking = request.allow_breaking;
     (options.keeps_fuel, options.keeps_memory) = wire::kept_limits(request);
