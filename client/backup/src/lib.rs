@@ -51,6 +51,7 @@ mod moment;
 mod options;
 mod outline;
 mod patience;
+mod reader;
 mod restore;
 mod scope;
 mod series;
@@ -77,6 +78,7 @@ pub use manifest::{
 };
 pub use moment::{Moment, Row, Rows};
 pub use options::{Options, Progress, Stage};
+pub use reader::Reader;
 pub use restore::{FromHistory, Replaced, abort_restore, replace, restore};
 pub use series::{Added, Series};
 pub use set::{

@@ -8,6 +8,8 @@ pub mod native;
 
 use std::{
     any::Any,
+    fs::Permissions,
+    os::unix::fs::PermissionsExt,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -15,14 +17,14 @@ use std::{
 use bytes::Bytes;
 use raft_kv_engine::OverlayStorage;
 use raft_kv_sandbox::{
-    Call, Environment, Executor, FailureKind, HostError, Limits, ModuleError, PluginEngine,
-    PluginModule, PluginResult, PluginStorage, QueryResult, Reuse, Seed, idle_module,
+    Call, Executor, FailureKind, HostError, Limits, ModuleError, PluginEngine, PluginModule,
+    PluginResult, PluginStorage, QueryResult, Reuse, idle_module,
 };
-use raft_kv_storage::{Overlay, ReadView, Storage, StorageError, StorageOptions, WriteSet};
+use raft_kv_storage::{Overlay, ReadView, Slot, Storage, StorageError, StorageOptions, WriteSet};
 use raft_kv_topology::mail::HEAD_KEY;
 use serde::Serialize;
 
-use super::commands::{Command, START_MS};
+use super::{commands::Command, start::Start};
 
 /// The most commands whose fuel is measured. Each takes about thirty runs.
 const MAX_WEIGHED: usize = 1_000;
@@ -48,6 +50,8 @@ pub enum BenchError {
 pub struct Plan<'a> {
     /// The plugin.
     pub module: &'a PluginModule,
+    /// The keyspace that each measurement begins with.
+    pub start: &'a Start,
     /// Its commands, repeated as often as there is time.
     pub commands: &'a [Command],
     /// Its queries.
@@ -105,18 +109,20 @@ pub struct Report {
 pub fn run(engine: &PluginEngine, plan: &Plan<'_>) -> Result<Report, BenchError> {
     let idle = PluginModule::compile(engine, &idle_module())?;
     let nothing = [Command::new(Bytes::new())];
+    let empty = Start::default();
+    let baseline = Plan { module: &idle, start: &empty, commands: &nothing, ..*plan };
     let (mut commands, mut bytes_written) = (Vec::new(), 0.0);
     for batch in [1, plan.batch] {
-        let crossing = Bench::new(engine, &idle, &nothing)?.commands(batch, plan.time)?;
-        let mut bench = Bench::new(engine, plan.module, plan.commands)?;
+        let crossing = Bench::new(engine, &baseline)?.commands(batch, plan.time)?;
+        let mut bench = Bench::new(engine, plan)?;
         let measured = bench.commands(batch, plan.time)?;
         if batch == 1 {
             bytes_written = measured.bytes as f64 / measured.calls as f64;
         }
         commands.push(measured.speed(batch, &crossing));
     }
-    let crossing = Bench::new(engine, &idle, &nothing)?.queries(&nothing, plan.time)?;
-    let mut bench = Bench::new(engine, plan.module, plan.commands)?;
+    let crossing = Bench::new(engine, &baseline)?.queries(&nothing, plan.time)?;
+    let mut bench = Bench::new(engine, plan)?;
     let fuel = bench.weigh()?;
     let queries = bench.queries(plan.queries, plan.time)?.speed(1, &crossing);
     Ok(Report { commands: [commands[0], commands[1]], queries, fuel, bytes_written })
@@ -149,6 +155,7 @@ impl Measured {
 /// A plugin with a database of its own.
 struct Bench<'a> {
     module: &'a PluginModule,
+    start: &'a Start,
     commands: &'a [Command],
     executor: Executor,
     /// Runs each command on a fresh instance, for measuring fuel.
@@ -161,20 +168,26 @@ struct Bench<'a> {
 }
 
 impl<'a> Bench<'a> {
-    fn new(
-        engine: &PluginEngine,
-        module: &'a PluginModule,
-        commands: &'a [Command],
-    ) -> Result<Self, BenchError> {
-        let folder = tempfile::tempdir()?;
+    fn new(engine: &PluginEngine, plan: &Plan<'a>) -> Result<Self, BenchError> {
+        let Plan { module, start, commands, .. } = *plan;
+        // The rows may be a backup's.
+        let private = Permissions::from_mode(0o700);
+        let folder = tempfile::Builder::new().permissions(private).tempdir()?;
         let storage = Storage::open(folder.path(), StorageOptions::default())?;
+        let mut rows = WriteSet::new();
+        for (key, value) in start.storage.rows() {
+            let (slot, key) = key.split_first_chunk().expect("a stored key begins with its slot");
+            rows.put_row(Slot(u32::from_be_bytes(*slot)), key, value);
+        }
+        storage.write(rows)?;
         Ok(Bench {
             module,
+            start,
             commands,
             executor: Executor::new(engine, Reuse::Keep)?,
             alone: Executor::new(engine, Reuse::Never)?,
             storage: Arc::new(storage),
-            limits: Limits::default(),
+            limits: start.limits,
             index: 0,
             _folder: folder,
         })
@@ -186,20 +199,10 @@ impl<'a> Bench<'a> {
 
     fn call(&mut self, command: &Command) -> Call {
         self.index += 1;
-        Call {
-            slot: 0,
-            environment: Environment::configured(command.config.clone()),
-            index: self.index,
-            time_ms: START_MS + self.index,
-            position: 0,
-            generation: 0,
-            seed: Seed::At { group: 0, index: self.index, position: 0 },
-            payload: command.payload.clone(),
-            key: self.module.info().takes_key.then(|| command.key.clone()),
-            caller: command.caller.clone(),
-            is_wake: false,
-            may_take_turn: false,
-        }
+        let mut call = self.start.call(command, self.index);
+        call.time_ms = self.start.time_ms + self.index;
+        call.key = call.key.filter(|_| self.module.info().takes_key);
+        call
     }
 
     /// The file's next commands, wrapping around at its end.
@@ -249,8 +252,10 @@ impl<'a> Bench<'a> {
         }
         let bytes = writes.bytes();
         // Nothing delivers the messages, so the outbox starts anew before it fills.
-        if let Some((slot, _)) = letters.iter().flatten().next() {
-            writes.put_mail_row(*slot, HEAD_KEY, &[]);
+        let mut slots = Vec::from_iter(letters.iter().flatten().map(|(slot, _)| *slot));
+        slots.dedup();
+        for slot in slots {
+            writes.put_mail_row(slot, HEAD_KEY, &[]);
         }
         self.storage.write(writes)?;
         Ok(bytes)

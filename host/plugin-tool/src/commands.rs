@@ -7,9 +7,9 @@ pub use raft_kv_commands::CommandsError;
 use raft_kv_commands::FIRST_KEY;
 use raft_kv_sandbox::{Call, Environment, Seed};
 
-use crate::assertions::Assertions;
+use crate::{assertions::Assertions, start::Start};
 
-/// The slot that all commands run in.
+/// The slot of all commands, unless they begin with a backup.
 pub(super) const SLOT: u32 = 0;
 /// Replicated time before the first command, in milliseconds since 1970.
 pub(super) const START_MS: u64 = 1_700_000_000_000;
@@ -21,6 +21,27 @@ pub struct Script {
     pub commands: Vec<Command>,
     /// The replicated time at its end, in milliseconds since 1970.
     pub end_ms: u64,
+    /// The keyspace before its first command.
+    pub start: Start,
+}
+
+impl Script {
+    /// Moves the commands to the slots and the time of another keyspace, which has this configuration.
+    pub fn begin_at(&mut self, start: Start, config: &Bytes) {
+        let (old_ms, new_ms) = (self.start.time_ms, start.time_ms);
+        let moved = |time_ms: u64| new_ms.saturating_add(time_ms.saturating_sub(old_ms));
+        for command in &mut self.commands {
+            command.slot = start.slot_of(&command.key);
+            command.time_ms = moved(command.time_ms);
+            command.config = config.clone();
+        }
+        (self.end_ms, self.start) = (moved(self.end_ms), start);
+    }
+
+    /// The replicated time from the beginning of the file to a command.
+    pub fn elapsed(&self, command: &Command) -> Duration {
+        Duration::from_millis(command.time_ms.saturating_sub(self.start.time_ms))
+    }
 }
 
 /// One command of a file, or a wake between them.
@@ -28,6 +49,8 @@ pub struct Script {
 pub struct Command {
     /// Its routing key.
     pub key: Bytes,
+    /// The slot that it runs in.
+    pub slot: u32,
     /// The name of the user who sends it, if any.
     pub caller: Option<Bytes>,
     /// The plugin's configuration when it runs.
@@ -45,6 +68,7 @@ impl Command {
     pub fn new(payload: Bytes) -> Self {
         Command {
             key: Bytes::from_static(FIRST_KEY),
+            slot: SLOT,
             caller: None,
             config: Bytes::new(),
             payload,
@@ -53,16 +77,11 @@ impl Command {
         }
     }
 
-    /// The replicated time since the beginning of the file.
-    pub fn elapsed(&self) -> Duration {
-        Duration::from_millis(self.time_ms.saturating_sub(START_MS))
-    }
-
     /// Its call, as the only command of the log entry at `index`.
     pub(super) fn call(&self, index: u64) -> Call {
-        let Command { key, caller, config, payload, time_ms, is_wake } = self.clone();
+        let Command { key, slot, caller, config, payload, time_ms, is_wake } = self.clone();
         Call {
-            slot: SLOT,
+            slot,
             environment: Environment::configured(config),
             index,
             time_ms,
@@ -101,7 +120,7 @@ pub fn read_with_assertions(path: &Path) -> Result<(Script, Assertions), Command
         ..Command::new(line.payload)
     });
     let end_ms = START_MS.saturating_add(file.elapsed_ms);
-    Ok((Script { commands: commands.collect(), end_ms }, assertions))
+    Ok((Script { commands: commands.collect(), end_ms, start: Start::default() }, assertions))
 }
 
 #[cfg(test)]

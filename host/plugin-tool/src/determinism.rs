@@ -9,14 +9,13 @@
 use std::{fmt, iter, time::Duration};
 
 use bytes::Bytes;
-use raft_kv_sandbox::{
-    Call, Executor, HostError, Limits, MemoryStorage, PluginEngine, PluginModule, Reuse,
-};
+use raft_kv_sandbox::{Call, Executor, HostError, Limits, PluginEngine, PluginModule, Reuse};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::commands::{Command, Script};
 use super::outcome::Outcome;
 use super::playback::{Playback, PlaybackError, apply};
+use super::start::Start;
 
 /// The number of runs with random batching.
 const RANDOM_CUTS: u64 = 20;
@@ -79,8 +78,10 @@ pub fn test(
 ) -> Result<Report, PlaybackError> {
     let mut playback = Playback::new(engine, module, script, Reuse::Never)?;
     let alone: Vec<_> = iter::from_fn(|| playback.step().transpose()).collect::<Result<_, _>>()?;
-    let calls = (1..).zip(&alone).map(|(index, (command, _))| command.call(index)).collect();
-    let tester = Tester { engine, module, calls };
+    drop(playback);
+    let start = &script.start;
+    let calls = (1..).zip(&alone).map(|(number, (command, _))| start.call(command, number));
+    let tester = Tester { engine, module, start, calls: calls.collect() };
     let failed = alone.iter().filter(|(_, outcome)| outcome.result.is_err());
     let mut report = Report {
         commands: script.commands.len(),
@@ -92,7 +93,7 @@ pub fn test(
     };
     let mut compare = |name: &str, again: Vec<Outcome>| {
         report.runs += 1;
-        report.difference = difference(name, &alone, &again);
+        report.difference = difference(script, name, &alone, &again);
         report.difference.is_some()
     };
     if compare("one by one on an instance that is kept", tester.kept(&mut |_| 1)?) {
@@ -121,6 +122,7 @@ pub fn test(
 struct Tester<'a> {
     engine: &'a PluginEngine,
     module: &'a PluginModule,
+    start: &'a Start,
     calls: Vec<Call>,
 }
 
@@ -133,28 +135,33 @@ impl Tester<'_> {
         self.run(&mut self.executor(Reuse::Keep)?, cut)
     }
 
-    /// Runs all commands on empty storage. `cut` maps the number left to the next batch's size.
+    /// Runs all commands from the start. `cut` maps the number left to the next batch's size.
     fn run(
         &self,
         executor: &mut Executor,
         cut: &mut dyn FnMut(usize) -> usize,
     ) -> Result<Vec<Outcome>, HostError> {
-        let mut storage = MemoryStorage::default();
+        let (mut storage, plugin) = (self.start.storage.clone(), (self.module, &self.start.limits));
         let mut outcomes = Vec::with_capacity(self.calls.len());
         while outcomes.len() < self.calls.len() {
             let left = &self.calls[outcomes.len()..];
-            outcomes.extend(apply(executor, self.module, &left[..cut(left.len())], &mut storage)?);
+            outcomes.extend(apply(executor, plugin, &left[..cut(left.len())], &mut storage)?);
         }
         Ok(outcomes)
     }
 }
 
-fn difference(run: &str, first: &[(Command, Outcome)], again: &[Outcome]) -> Option<Difference> {
+fn difference(
+    script: &Script,
+    run: &str,
+    first: &[(Command, Outcome)],
+    again: &[Outcome],
+) -> Option<Difference> {
     let place = first.iter().zip(again).position(|((_, alone), then)| alone != then)?;
     let ((ran, alone), then) = (&first[place], &again[place]);
     Some(Difference {
         command: first[..place].iter().filter(|(earlier, _)| !earlier.is_wake).count(),
-        wake: ran.is_wake.then(|| ran.elapsed()),
+        wake: ran.is_wake.then(|| script.elapsed(ran)),
         run: run.to_owned(),
         alone: alone.shown_against(then),
         then: then.shown_against(alone),
@@ -183,7 +190,8 @@ mod tests {
 
     fn test_body(body: &str) -> Report {
         let commands = [&b"a"[..], b"b", b"a"].map(Bytes::from_static).map(Command::new);
-        let script = Script { end_ms: commands[2].time_ms, commands: commands.to_vec() };
+        let (end_ms, start) = (commands[2].time_ms, Start::default());
+        let script = Script { commands: commands.to_vec(), end_ms, start };
         test(engine(), &each(body), &script, 1).unwrap()
     }
 

@@ -24,8 +24,11 @@ pub mod outcome;
 pub mod page;
 pub mod pitfalls;
 pub mod playback;
+pub mod profile;
 pub mod project;
+pub mod replay;
 mod slips;
+pub mod start;
 #[cfg(test)]
 mod testing;
 pub mod toolchain;

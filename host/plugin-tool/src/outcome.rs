@@ -82,6 +82,11 @@ impl Outcome {
         self.result.is_err()
     }
 
+    /// Whether it trapped, panicked or exceeded a limit, rather than refuse with a code of its own.
+    pub fn has_faulted(&self) -> bool {
+        self.result.as_ref().is_err_and(|failure| failure.kind != FailureKind::Failed)
+    }
+
     /// Splits a batch whose calls have different indexes, and puts the storage that it ran on back.
     pub(super) fn of_batch(
         calls: &[Call],

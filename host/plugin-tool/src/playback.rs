@@ -1,13 +1,14 @@
-//! Runs a file's commands on empty storage, and between them the wakes that a leader would propose.
+//! Runs a file's commands, and between them the wakes that a leader would propose.
 
-use std::{mem, time::Duration};
+use std::{collections::BTreeMap, mem, time::Duration};
 
 use bytes::Bytes;
 use raft_kv_sandbox::{
-    Call, Executor, HostError, Limits, MemoryStorage, PluginEngine, PluginModule, Reuse,
+    Backtrace, Call, Executor, HostError, Limits, MemoryStorage, PluginEngine, PluginModule, Reuse,
+    Tracer,
 };
 
-use super::commands::{Command, START_MS, Script};
+use super::commands::{Command, Script};
 use super::outcome::Outcome;
 use super::wakes::Wakes;
 
@@ -33,14 +34,15 @@ pub struct Playback<'a> {
     module: &'a PluginModule,
     executor: Executor,
     storage: MemoryStorage,
+    script: &'a Script,
     left: &'a [Command],
-    end_ms: u64,
-    /// The index, time and configuration of the last call.
-    index: u64,
+    /// The number, time and configuration of the last call.
+    number: u64,
     time_ms: u64,
     config: Bytes,
     wakes_in_a_row: usize,
-    wakes: Wakes,
+    /// Of the commands' slots.
+    wakes: BTreeMap<u32, Wakes>,
 }
 
 impl<'a> Playback<'a> {
@@ -54,17 +56,18 @@ impl<'a> Playback<'a> {
         script: &'a Script,
         reuse: Reuse,
     ) -> Result<Self, HostError> {
+        let slots = script.commands.iter().map(|command| command.slot);
         Ok(Playback {
             module,
             executor: Executor::new(engine, reuse)?,
-            storage: MemoryStorage::default(),
+            storage: script.start.storage.clone(),
+            script,
             left: &script.commands,
-            end_ms: script.end_ms,
-            index: 0,
-            time_ms: START_MS,
-            config: Bytes::new(),
+            number: 0,
+            time_ms: script.start.time_ms,
+            config: script.commands.first().map(|first| first.config.clone()).unwrap_or_default(),
             wakes_in_a_row: 0,
-            wakes: Wakes::default(),
+            wakes: slots.map(|slot| (slot, Wakes::of(slot))).collect(),
         })
     }
 
@@ -77,58 +80,86 @@ impl<'a> Playback<'a> {
         let Some(command) = next else { return Ok(None) };
         self.wakes_in_a_row = if command.is_wake { self.wakes_in_a_row + 1 } else { 0 };
         if self.wakes_in_a_row > MAX_WAKES_IN_A_ROW {
-            return Err(PlaybackError::TooManyWakes(command.elapsed()));
+            return Err(PlaybackError::TooManyWakes(self.script.elapsed(&command)));
         }
-        self.index += 1;
+        self.number += 1;
         (self.time_ms, self.config) = (command.time_ms, command.config.clone());
-        let calls = [command.call(self.index)];
-        let mut outcomes = apply(&mut self.executor, self.module, &calls, &mut self.storage)?;
+        let start = &self.script.start;
+        let (plugin, calls) = ((self.module, &start.limits), [start.call(&command, self.number)]);
+        let mut outcomes = apply(&mut self.executor, plugin, &calls, &mut self.storage)?;
         let outcome = outcomes.pop().expect("the first command of a batch always runs");
-        if command.is_wake {
-            self.wakes.ran(self.time_ms, outcome.has_failed());
+        if command.is_wake
+            && let Some(wakes) = self.wakes.get_mut(&command.slot)
+        {
+            wakes.ran(self.time_ms, outcome.has_failed());
         }
         Ok(Some((command, outcome)))
     }
 
-    /// The time from the end of the file to the next wake.
-    pub fn pending_wake(&self) -> Option<Duration> {
-        Some(Duration::from_millis(self.wake_ms()?.saturating_sub(self.end_ms)))
+    /// The stack at the failure of the command that [`step`](Self::step) has just given. A failed command has
+    /// changed nothing, so it can run again.
+    ///
+    /// # Errors
+    /// If this machine cannot run the plugin.
+    pub fn backtrace(
+        &mut self,
+        tracer: &mut Tracer,
+        failed: &Command,
+    ) -> Result<Backtrace, HostError> {
+        let start = &self.script.start;
+        let (calls, storage) = ([start.call(failed, self.number)], &mut self.storage);
+        tracer.backtrace(self.module, |executor, module| {
+            apply(executor, (module, &start.limits), &calls, storage)
+        })
     }
 
-    fn wake_ms(&self) -> Option<u64> {
-        self.wakes.next_ms(&self.storage, self.time_ms)
+    /// The time from the end of the file to the next wake.
+    pub fn pending_wake(&self) -> Option<Duration> {
+        Some(Duration::from_millis(self.next_wake()?.0.saturating_sub(self.script.end_ms)))
+    }
+
+    /// The earliest wake of any slot, and its time.
+    fn next_wake(&self) -> Option<(u64, &Wakes)> {
+        let all = self.wakes.values();
+        all.filter_map(|wakes| Some((wakes.next_ms(&self.storage, self.time_ms)?, wakes)))
+            .min_by_key(|(time_ms, _)| *time_ms)
     }
 
     /// The wake that comes before the next command, or before the end.
     fn due_wake(&self) -> Option<Command> {
-        let until_ms = self.left.first().map_or(self.end_ms, |next| next.time_ms);
-        let time_ms = self.wake_ms().filter(|time_ms| *time_ms <= until_ms)?;
-        Some(self.wakes.command(time_ms, self.config.clone()))
+        let until_ms = self.left.first().map_or(self.script.end_ms, |next| next.time_ms);
+        let (time_ms, wakes) = self.next_wake().filter(|(time_ms, _)| *time_ms <= until_ms)?;
+        Some(wakes.command(time_ms, self.config.clone()))
     }
 }
 
 /// Runs calls as one batch, which ends early if it reaches its limits.
 pub(super) fn apply(
     executor: &mut Executor,
-    module: &PluginModule,
+    (module, limits): (&PluginModule, &Limits),
     calls: &[Call],
     storage: &mut MemoryStorage,
 ) -> Result<Vec<Outcome>, HostError> {
     let lent = Box::new(mem::take(storage));
-    let batch = executor.apply(module, &Limits::default(), calls.to_vec(), lent)?;
+    let batch = executor.apply(module, limits, calls.to_vec(), lent)?;
     Ok(Outcome::of_batch(calls, batch, storage))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{each, engine};
+    use crate::{
+        commands::START_MS,
+        start::Start,
+        testing::{each, engine},
+    };
 
     /// The times and payload lengths of the wakes in 90 s after a command that asks for one.
     fn wakes(on_wake: &str) -> Result<Vec<(u64, usize)>, PlaybackError> {
         let module =
             each(&format!("(if (call $is_wake) (then {on_wake})) (call $wake_at (i64.const 0))"));
-        let script = Script { commands: vec![Command::new("a".into())], end_ms: START_MS + 90_000 };
+        let commands = vec![Command::new("a".into())];
+        let script = Script { commands, end_ms: START_MS + 90_000, start: Start::default() };
         let mut playback = Playback::new(engine(), &module, &script, Reuse::Keep)?;
         let mut wakes = Vec::new();
         while let Some((ran, _)) = playback.step()? {
@@ -143,6 +174,27 @@ mod tests {
         assert_eq!(wakes("unreachable").unwrap()[1..], retries.map(|time_ms| (time_ms, 1)));
         let recovers = "(if (local.get $n) (then return)) unreachable";
         assert_eq!(wakes(recovers).unwrap(), [(0, 0), (100, 1)]);
+    }
+
+    #[test]
+    fn each_key_of_a_real_keyspace_runs_and_wakes_in_its_own_slot_at_that_time() {
+        const TIME_MS: u64 = 1_900_000_000_000;
+        let module = each("(if (i32.eqz (call $is_wake)) (then (call $wake_at (i64.const 0))))");
+        let start = Start { slots: Some(256), time_ms: TIME_MS, ..Start::default() };
+        let [a, b] = [b"a", b"b"].map(|key| start.slot_of(key));
+        assert_ne!(a, b);
+        let commands =
+            ["a", "b"].map(|key| Command { key: key.into(), ..Command::new("x".into()) });
+        let mut script =
+            Script { commands: commands.to_vec(), end_ms: START_MS, start: Start::default() };
+        script.begin_at(start, &Bytes::new());
+        let mut playback = Playback::new(engine(), &module, &script, Reuse::Keep).unwrap();
+        let mut ran = Vec::new();
+        while let Some((command, outcome)) = playback.step().unwrap() {
+            assert_eq!(outcome.time_ms, TIME_MS);
+            ran.push((command.slot, command.is_wake));
+        }
+        assert_eq!(ran, [(a, false), (a, true), (b, false), (b, true)]);
     }
 
     #[test]

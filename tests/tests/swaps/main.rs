@@ -17,6 +17,7 @@ mod majority;
 mod missing;
 mod module;
 mod random;
+mod real_state;
 mod recovery;
 mod refusals;
 mod reports;

@@ -98,7 +98,7 @@ pub struct Comparison {
 }
 
 /// Compares the plan's module with `program`. If the plan has no queries, they are those commands that
-/// the module also answers as queries.
+/// the module also answers as queries. Its start must be the default.
 ///
 /// # Errors
 /// If a side cannot run the calls. A difference is no error.
@@ -108,7 +108,7 @@ pub fn run(
     program: &Path,
 ) -> Result<Comparison, NativeError> {
     let mut sides = Sides {
-        bench: Bench::new(engine, plan.module, plan.commands)?,
+        bench: Bench::new(engine, plan)?,
         store: Box::default(),
         native: Process::start(program).map_err(NativeError::Start)?,
         time: plan.time,

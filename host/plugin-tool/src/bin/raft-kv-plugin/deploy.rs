@@ -1,9 +1,11 @@
-//! `deploy`: brings a plugin to a keyspace, through the dry run and a canary.
+//! `deploy`: brings a plugin to a keyspace, through the dry run, a shadow trial if it is asked for, and a canary.
 
+mod canary;
 mod dry_run;
 mod findings;
+mod shadow;
 
-use std::{convert::Infallible, path::PathBuf, time::Duration};
+use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 use raft_kv_client::{
@@ -14,8 +16,8 @@ use raft_kv_client::{
 };
 use raft_kv_interface::Interface;
 use raft_kv_plugin_tool::describe;
-use raft_kv_proto::{keyspace::check_keyspace_name, slot_of};
-use raft_kv_sandbox::{ModuleInfo, check_module};
+use raft_kv_proto::keyspace::check_keyspace_name;
+use raft_kv_sandbox::{ModuleHash, ModuleInfo, check_module};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::{
@@ -27,15 +29,16 @@ use super::{
     Configuration, Failure, Output, build, check, output::warn, outside::warn_of_missing_grants,
     say, waiting::Waiting,
 };
+use canary::Canary;
+use shadow::{Shadow, Trial};
 
-/// The objects of each type that are listed to find some on the canary's shard.
-const LISTED_OBJECTS: u32 = 10_000;
 /// The query that has an object read its stored state.
 pub(super) const CHECK: &str = "$check";
 /// The time that a switch usually takes at most beyond its canary, and the pause between looks at it.
 const SWITCH_TIME: Duration = Duration::from_secs(20);
 const SWITCH_INTERVAL: Duration = Duration::from_millis(200);
-const PROBE_INTERVAL: Duration = Duration::from_millis(10);
+const NOTHING_TO_SHADOW: &str =
+    "no shadow trial: a new keyspace has no running version to compare with";
 const NOT_COMPARED: &str = "a byte-level plugin declares no types, so none were compared: \
                             if it stores its values differently, it needs a new layout with a step";
 
@@ -60,6 +63,8 @@ pub(super) struct Deploy {
     keyspace: Option<String>,
     #[command(flatten)]
     config: Configuration,
+    #[command(flatten)]
+    shadow: Shadow,
     /// How long one shard runs the new version before the others
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::parse)]
     canary_time: Duration,
@@ -72,7 +77,7 @@ pub(super) struct Deploy {
     /// Go on although the new version breaks something for the callers or the data of the running one
     #[arg(long)]
     allow_breaking: bool,
-    /// Say what would happen, and change nothing in the cluster. Stored data is checked only if the module is uploaded already
+    /// Say what would happen, and change nothing in the cluster. Stored data is checked only if the module is uploaded already, or with --shadow, which uploads it for the trial
     #[arg(long)]
     dry_run: bool,
     /// The output format
@@ -97,6 +102,8 @@ struct Report {
     complete: bool,
     /// The rows that the switch writes.
     rows: Option<u64>,
+    shadow: Option<Trial>,
+    canary: Option<Canary>,
     operation: Option<ClusterOperation>,
 }
 
@@ -114,6 +121,8 @@ struct Switch {
     activation: Activation,
     /// The shards that run another module.
     shards: Vec<ClusterShard>,
+    /// The size of the whole keyspace, if all shards have counted theirs.
+    data_bytes: Option<u64>,
     has_objects: bool,
 }
 
@@ -180,7 +189,7 @@ pub(super) fn run(deploy: &Deploy) -> Result<Value, Failure> {
         let client = connect().await.map_err(unchanged)?;
         let report = match deploy.dry_run {
             true => deploy.try_on(&client, &path).await.map_err(unchanged)?,
-            false => deploy.to(&client, module.clone()).await?,
+            false => deploy.to(&client, &module).await?,
         };
         warn_of_missing_grants((&client, &deploy.endpoints), &report.keyspace, &module, None)
             .await?;
@@ -201,7 +210,10 @@ async fn refused_upload(client: &RaftKVClient, module: &[u8], error: Error) -> F
 }
 
 fn version_taken(message: &str) -> Failure {
-    let advised = format!("{message} (the version is in Cargo.toml or package.json)");
+    let advised = format!(
+        "{message} (the version is in Cargo.toml or package.json; `raft-kv-client plugin delete NAME \
+         VERSION` frees the number of a version that never ran)"
+    );
     Failure::of_request(&Error::Conflict { message: message.to_owned() }, advised)
 }
 
@@ -224,9 +236,34 @@ async fn refused_activation(client: &RaftKVClient, error: Error) -> Failure {
     error.into()
 }
 
+async fn upload(client: &RaftKVClient, module: &[u8]) -> Result<PluginInfo, Failure> {
+    say("uploading it for the nodes to compile")?;
+    let waiting = Waiting::on("the nodes to compile the module");
+    let upload = match waiting.following(client.admin()).upload(module.to_vec()).await {
+        Ok(upload) => upload,
+        Err(error) => return Err(refused_upload(client, module, error).await),
+    };
+    drop(waiting);
+    say(&format!("uploaded {} {}", upload.plugin.name, upload.plugin.version))?;
+    if !upload.operation.message.is_empty() {
+        warn(&raft_kv_text::escape(&upload.operation.message))?;
+    }
+    Ok(upload.plugin)
+}
+
+async fn has_module(client: &RaftKVClient, module: &[u8]) -> Result<bool, Error> {
+    let sha256 = ModuleHash::of(module).to_string();
+    Ok(client.admin().plugins().await?.iter().any(|one| one.sha256 == sha256))
+}
+
 impl Report {
     fn runs(&self) -> String {
         format!("keyspace {} runs {} {}", self.keyspace, self.plugin.name, self.plugin.version)
+    }
+
+    fn would_switch(&self) -> String {
+        let (keyspace, PluginInfo { name, version, .. }) = (&self.keyspace, &self.plugin);
+        format!("nothing was changed: keyspace {keyspace} would switch to {name} {version}")
     }
 }
 
@@ -236,37 +273,87 @@ impl Deploy {
         Report { keyspace, plugin, dry_run, complete: true, ..Report::default() }
     }
 
-    async fn to(&self, client: &RaftKVClient, module: Vec<u8>) -> Result<Report, Failure> {
-        let has_objects = describe::interface_of(&module).is_ok_and(|found| found.is_some());
-        say("uploading it for the nodes to compile")?;
-        let waiting = Waiting::on("the nodes to compile the module");
-        let upload = match waiting.following(client.admin()).upload(module.clone()).await {
-            Ok(upload) => upload,
-            Err(error) => return Err(refused_upload(client, &module, error).await),
-        };
-        drop(waiting);
-        let plugin = upload.plugin;
+    /// A dry run gets here only for a shadow trial, in a keyspace that exists.
+    async fn to(&self, client: &RaftKVClient, module: &[u8]) -> Result<Report, Failure> {
+        let is_on_trial = self.shadow.duration.is_some() && !has_module(client, module).await?;
+        let plugin = upload(client, module).await?;
         let keyspace = keyspace_name(self.keyspace.as_deref(), &plugin.name)?;
-        say(&format!("uploaded {} {}", plugin.name, plugin.version))?;
-        if !upload.operation.message.is_empty() {
-            warn(&raft_kv_text::escape(&upload.operation.message))?;
-        }
         let mut report = self.report(&keyspace, plugin);
-        if create_if_missing(client, (&keyspace, &report.plugin), &self.config).await? {
+        if !self.dry_run
+            && create_if_missing(client, (&keyspace, &report.plugin), &self.config).await?
+        {
             report.action = Action::Create;
+            self.skip_shadow()?;
             return say(&format!("the new {}", report.runs())).map(|()| report);
         }
-        let client = client.keyspace(&keyspace);
-        self.await_earlier_switches(&client, &report).await?;
-        if let Some(switch) = self.plan(&client, has_objects, &mut report).await? {
-            self.rehearse(&client, &switch, &mut report).await?;
-            let operation = report.operation.insert(self.activate(&client, switch).await?);
-            if let Some(undo) = operation.undo_advice(&self.program, &keyspace) {
-                say(&undo)?;
-            }
-            say(&report.runs())?;
+        let own = client.keyspace(&keyspace);
+        let prepared = self.prepare(&own, module, &mut report).await;
+        if is_on_trial && (prepared.is_err() || self.dry_run) {
+            self.withdraw(client, &report.plugin).await?;
         }
-        Ok(report)
+        let Some(switch) = prepared? else { return Ok(report) };
+        if self.dry_run {
+            return say(&report.would_switch()).map(|()| report);
+        }
+        let operation = self.activate(&own, switch.activation, report.canary.as_ref()).await?;
+        if let Some(undo) = operation.undo_advice(&self.program, &keyspace) {
+            say(&undo)?;
+        }
+        report.operation = Some(operation);
+        say(&report.runs()).map(|()| report)
+    }
+
+    /// Does all that comes before the activation of an uploaded module. Gives nothing if the keyspace is as wanted.
+    async fn prepare(
+        &self,
+        client: &RaftKVClient,
+        module: &[u8],
+        report: &mut Report,
+    ) -> Result<Option<Switch>, Failure> {
+        let interface = describe::interface_of(module).ok().flatten();
+        self.await_earlier_switches(client, report).await?;
+        let switch = self.plan(client, interface.is_some(), report).await?;
+        if let Some(switch) = &switch {
+            self.rehearse(client, switch, report).await?;
+        }
+        // The running version is tried against itself, as a check of its determinism, only in a dry run.
+        if switch.is_some() || self.dry_run {
+            let candidate = (self.activation(&report.plugin)?, interface.as_ref());
+            self.try_in_shadow(client, candidate, report).await?;
+        }
+        if let Some(switch) = &switch {
+            report.canary = self.choose_canary(client, switch).await?;
+        }
+        Ok(switch)
+    }
+
+    /// Says why the keyspace of a first deployment gets no trial.
+    fn skip_shadow(&self) -> Result<(), Failure> {
+        self.shadow.duration.map_or(Ok(()), |_| warn(NOTHING_TO_SHADOW))
+    }
+
+    /// Deletes a module that was uploaded for a trial. It would keep its version's number, and be the default of
+    /// new keyspaces.
+    async fn withdraw(&self, client: &RaftKVClient, plugin: &PluginInfo) -> Result<(), Failure> {
+        let (PluginInfo { name, version, .. }, program) = (plugin, &self.program);
+        let _waiting = Waiting::on("the nodes to delete the module");
+        match client.admin().delete_plugin(name, version).await {
+            Ok(()) => say(&format!("deleted {name} {version} again, so its number stays free")),
+            Err(error) => warn(&format!(
+                "{name} {version} stays uploaded ({error}): raise the version of a changed module, \
+                 or first run `{program} plugin delete {name} {version}`"
+            )),
+        }
+    }
+
+    fn activation(&self, plugin: &PluginInfo) -> Result<Activation, Failure> {
+        let activation =
+            Activation::new(&plugin.name, &plugin.version).allow_breaking(self.allow_breaking);
+        Ok(if self.config.is_given() {
+            activation.config(self.config.bytes()?)
+        } else {
+            activation
+        })
     }
 
     /// All shards may run the module only for the canary of an interrupted deployment. An operation does not
@@ -308,12 +395,10 @@ impl Deploy {
     ) -> Result<Option<Switch>, Failure> {
         let Report { keyspace, plugin, .. } = &*report;
         let ClusterState { mut shards, .. } = client.admin().cluster().await?;
-        shards.retain(|shard| shard.keyspace == *keyspace && shard.plugin.as_ref() != Some(plugin));
-        let mut activation =
-            Activation::new(&plugin.name, &plugin.version).allow_breaking(self.allow_breaking);
-        if self.config.is_given() {
-            activation = activation.config(self.config.bytes()?);
-        }
+        shards.retain(|shard| shard.keyspace == *keyspace);
+        let data_bytes = shards.iter().map(|shard| shard.data_bytes).sum();
+        shards.retain(|shard| shard.plugin.as_ref() != Some(plugin));
+        let activation = self.activation(plugin)?;
         if shards.is_empty() && activation.config.is_none() {
             return say(&format!("{} already", report.runs())).map(|()| None);
         }
@@ -328,7 +413,7 @@ impl Deploy {
             warn(NOT_COMPARED)?;
         }
         report.action = Action::Activate;
-        Ok(Some(Switch { activation, shards, has_objects }))
+        Ok(Some(Switch { activation, shards, data_bytes, has_objects }))
     }
 
     /// Has the shards try the switch.
@@ -346,28 +431,18 @@ impl Deploy {
     async fn activate(
         &self,
         client: &RaftKVClient,
-        switch: Switch,
+        mut activation: Activation,
+        canary: Option<&Canary>,
     ) -> Result<ClusterOperation, Failure> {
-        let Switch { mut activation, shards, has_objects } = switch;
-        let (mut keys, mut timeout) = (Vec::new(), self.timeout);
-        let waiting = Waiting::on("the shards to switch");
-        if let Some(shard) =
-            shards.iter().max_by_key(|shard| shard.bytes).filter(|_| !self.no_canary)
-        {
-            let (name, time) = (&shard.shard_id, duration::format(self.canary_time));
-            let advice =
-                if has_objects { "" } else { "; it needs traffic, or else use --no-canary" };
-            say(&format!("canary: shard {name} for {time}{advice}"))?;
-            if has_objects {
-                keys = keys_on(client, shard).await?;
-            }
+        let (waiting, mut timeout) = (Waiting::on("the shards to switch"), self.timeout);
+        if let Some(canary) = canary {
             timeout = timeout.saturating_add(self.canary_time);
-            activation = activation.canary(name, self.canary_time);
+            activation = activation.canary(&canary.shard, self.canary_time);
         }
         let admin = waiting.following(client.admin().timeout(timeout));
         let ended = tokio::select! {
             ended = admin.change(Change::ActivatePlugin(activation)) => ended,
-            never = probe(client, &keys) => match never {},
+            never = Canary::probe(canary, client) => match never {},
         };
         match ended {
             Ok(operation) => Ok(operation),
@@ -376,46 +451,17 @@ impl Deploy {
     }
 }
 
-/// Keys of objects on a shard. One is made up, for a shard that has none.
-async fn keys_on(client: &RaftKVClient, shard: &ClusterShard) -> Result<Vec<String>, Failure> {
-    let slots = client.current_keyspace().await?.slots;
-    let is_there = |key: &String| {
-        let slot = slot_of(key.as_bytes(), slots);
-        shard.slots.iter().any(|range| (range.start..range.end).contains(&slot))
-    };
-    let mut keys = match sample_keys(client, LISTED_OBJECTS, is_there).await {
-        Err(Error::OtherPlugin { .. }) => Vec::new(),
-        keys => keys?,
-    };
-    keys.extend((0..64 * slots).map(|number| number.to_string()).find(is_there));
-    Ok(keys)
-}
-
-/// The wanted ones among the first keys of each running type. The types take turns, so that a short
+/// The first keys of each running type. The types take turns, so that a short
 /// canary reads some of each.
-pub(super) async fn sample_keys(
-    client: &RaftKVClient,
-    limit: u32,
-    is_wanted: impl Fn(&String) -> bool,
-) -> Result<Vec<String>, Error> {
+pub(super) async fn sample_keys(client: &RaftKVClient, limit: u32) -> Result<Vec<String>, Error> {
     let main = client.objects();
     let interface = Interface::parse(main.describe().await?.interface.as_bytes());
     let mut keys = Vec::new();
     for one in interface.map_err(|message| Error::BadResponse { message })?.types() {
         let objects = one.added_name().map_or_else(|| main.clone(), |name| main.of_type(name));
         let page = objects.keys("", "", limit).await?;
-        keys.extend(page.keys.into_iter().filter(&is_wanted).enumerate());
+        keys.extend(page.keys.into_iter().enumerate());
     }
     keys.sort();
     Ok(keys.into_iter().map(|(_, key)| key).collect())
-}
-
-/// Has the plugin read its stored objects, so that a canary without traffic has evidence. The nodes count
-/// the outcomes.
-async fn probe(client: &RaftKVClient, keys: &[String]) -> Infallible {
-    for key in keys.iter().cycle() {
-        _ = client.query(key.as_str(), CHECK).await;
-        sleep(PROBE_INTERVAL).await;
-    }
-    std::future::pending().await
 }

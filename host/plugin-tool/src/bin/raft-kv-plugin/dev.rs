@@ -224,7 +224,7 @@ impl Dev {
 
 /// The failure of the first stored object that the running build cannot read.
 async fn first_unreadable(client: &RaftKVClient) -> Option<Error> {
-    for key in deploy::sample_keys(client, CHECKED_OBJECTS, |_| true).await.ok()? {
+    for key in deploy::sample_keys(client, CHECKED_OBJECTS).await.ok()? {
         if let Err(error) = client.query(key, deploy::CHECK).await {
             return Some(error);
         }

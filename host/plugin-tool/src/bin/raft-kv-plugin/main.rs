@@ -2,6 +2,7 @@
 //!
 //! Exit codes: see [`EXIT_CODES`].
 
+mod backup;
 mod build;
 mod check;
 mod config;
@@ -14,6 +15,7 @@ mod measure;
 mod output;
 mod outside;
 mod page;
+mod replay;
 mod report;
 mod site;
 mod trial;
@@ -54,14 +56,14 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const EXIT_CODES: &str = "\
 Exit codes:
   0  success
-  1  the plugin is faulty: it does not compile, a node refuses it, a test fails, or it is not deterministic
+  1  the plugin is faulty: it does not compile, a node refuses it, a test fails, it is not deterministic, or it differs in a shadow trial
   2  bad usage
   3  this machine or the cluster cannot do it, for example for lack of a compiler";
 
 const COMMANDS_FILE: &str = "\
 A file of commands has one on each line, as text or as hex:00ff. Other lines:
   # comment
-  @key NAME     the routing key of the commands after it (default: key); all keys share one slot
+  @key NAME     the routing key of the commands after it (default: key); without --from, all keys share one slot
   @caller NAME  the user who sends them; @caller alone for none (the default)
   @step 250ms   the replicated time between them (default: 1s; bench always uses 1ms)
   @wait 10s     more time passes here; wakes run when they are due (bench runs none)
@@ -104,7 +106,7 @@ enum Action {
     /// Start a node, and swap the project's plugin into it after each save; the data stays
     Dev(dev::Dev),
     /// Build, check and upload a plugin, and run it in a keyspace after a dry run and a canary
-    Deploy(deploy::Deploy),
+    Deploy(Box<deploy::Deploy>),
     /// Write typed stubs for the callers of a plugin's objects
     Generate(generate::Generate),
     /// Build a project's page, from its folder web, into static files in target/web
@@ -141,6 +143,9 @@ enum Action {
     /// Run commands with a module, and show and check their results; or run a TypeScript project's tests
     #[command(after_help = COMMANDS_FILE)]
     Test(Try),
+    /// Run calls that a node has recorded on the project's code, and compare the outcomes
+    #[command(after_help = replay::EXIT_CODES)]
+    Replay(replay::Replay),
     /// Serve the test kit for TypeScript on standard input and output
     #[command(hide = true)]
     TestKit,
@@ -158,6 +163,8 @@ struct Try {
     commands: PathBuf,
     #[command(flatten)]
     config: Configuration,
+    #[command(flatten)]
+    backup: backup::Backup,
     /// Run them in many ways and compare: kept and fresh instances, differing batches
     #[arg(long, requires = "module")]
     determinism: bool,
@@ -171,7 +178,7 @@ struct Try {
         num_args = 0..=1,
         default_missing_value = ".",
         requires = "module",
-        conflicts_with_all = ["determinism", "config", "config_file"]
+        conflicts_with_all = ["determinism", "config", "config_file", "from"]
     )]
     compare: Option<PathBuf>,
     /// The Rust type of the module's state machine, if the tests use several
@@ -248,15 +255,22 @@ fn run(action: Action) -> Result<(), Failure> {
         }
         Action::Build { dir, config } => build::build(&dir, &config, false).map(drop),
         Action::Check { module, output } => output.of(|| Ok(check(&module, false)?.json())),
+        Action::Replay(replay) => replay.output.of(|| replay::run(&replay)),
         Action::TestKit => kit::serve(engine()?, io::stdin().lock(), io::stdout())
             .map_err(|error| Failure::Here(format!("the test has gone: {error}"))),
         Action::Test(Try { module: None, config, .. }) => trial::test_project(&config),
         Action::Test(Try { module: Some(module), compare: Some(dir), machine, .. }) => {
             compared(&module, &dir, machine.as_deref())
         }
-        Action::Test(Try { module: Some(module), commands, config, determinism, seed, .. }) => {
-            test(&module, &commands, &config, determinism.then_some(seed))
-        }
+        Action::Test(Try {
+            module: Some(module),
+            commands,
+            config,
+            backup,
+            determinism,
+            seed,
+            ..
+        }) => trial::test_from(&module, &commands, (&config, &backup), determinism.then_some(seed)),
         Action::Bench(measure) => measure::run(&measure),
     }
 }

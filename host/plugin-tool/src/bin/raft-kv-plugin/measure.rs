@@ -1,6 +1,7 @@
-//! `bench`: measures a module, or compares a project's module with its native build.
+//! `bench`: measures or profiles a module, or compares a project's module with its native build.
 
 use std::{
+    fs,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -8,17 +9,24 @@ use std::{
 use clap::Args;
 use raft_kv_client::duration::parse_or_seconds;
 use raft_kv_plugin_tool::{
+    assertions::Assertions,
     bench::{
         self, Plan,
         native::{self, NativeError},
     },
-    commands::Command,
+    commands::{Command, Script},
+    profile,
     toolchain::{self, BuildError, Profile},
 };
 use raft_kv_sandbox::{PluginEngine, PluginModule};
 use raft_kv_text::to_stderr;
+use serde_json::json;
 
-use super::{Configuration, Failure, Output, build, engine, load, report, say, trial};
+use super::{
+    Configuration, Failure, Output,
+    backup::{Backup, Subject},
+    build, engine, load, report, say, trial,
+};
 
 const COMMANDS: &str = "commands.txt";
 
@@ -28,8 +36,14 @@ pub struct Measure {
     #[arg(required_unless_present = "native")]
     module: Option<PathBuf>,
     /// Build a Rust project as a module and natively, check that both do the same, and compare their costs
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["from", "profile"])]
     native: bool,
+    /// Show the fuel by method and by function, and write a flame graph
+    #[arg(long, conflicts_with = "batch")]
+    profile: bool,
+    /// The file of that flame graph [default: the module's, with .svg]
+    #[arg(long, value_name = "FILE", requires = "profile")]
+    flame_graph: Option<PathBuf>,
     /// Commands, one a line, as text or as hex:00ff [default: commands.txt]
     #[arg(long)]
     commands: Option<PathBuf>,
@@ -38,6 +52,8 @@ pub struct Measure {
     queries: Option<PathBuf>,
     #[command(flatten)]
     config: Configuration,
+    #[command(flatten)]
+    backup: Backup,
     /// How long each of the measurements takes, such as 500ms; a number alone is seconds
     #[arg(long, visible_alias = "seconds", default_value = "2s", value_parser = measuring_time)]
     duration: Duration,
@@ -49,26 +65,39 @@ pub struct Measure {
     output: Output,
 }
 
+/// The files of a measurement.
+struct Files {
+    path: PathBuf,
+    commands: Script,
+    assertions: Assertions,
+    queries: Option<Script>,
+}
+
 impl Measure {
     /// The commands, by default those in `folder`, and the queries if they are given.
-    fn read(&self, folder: &Path) -> Result<(Vec<Command>, Option<Vec<Command>>), Failure> {
-        let read = |path: &Path| self.config.commands(path).map(|(script, _)| script.commands);
-        let commands = read(self.commands.as_ref().unwrap_or(&folder.join(COMMANDS)))?;
-        Ok((commands, self.queries.as_deref().map(read).transpose()?))
+    fn read(&self, folder: &Path) -> Result<Files, Failure> {
+        let path = self.commands.clone().unwrap_or_else(|| folder.join(COMMANDS));
+        let (commands, assertions) = self.config.commands(&path)?;
+        let queries = self.queries.as_deref().map(|path| self.config.commands(path)).transpose()?;
+        Ok(Files { path, commands, assertions, queries: queries.map(|(script, _)| script) })
+    }
+
+    fn plan<'a>(&self, module: &'a PluginModule, files: &'a Files) -> Plan<'a> {
+        let (Script { start, commands, .. }, queries) = (&files.commands, files.queries());
+        Plan { module, start, commands, queries, batch: self.batch.into(), time: self.duration }
+    }
+}
+
+impl Files {
+    fn queries(&self) -> &[Command] {
+        self.queries.as_ref().map_or(&[][..], |script| &script.commands)
     }
 
     /// Why the commands are not those of this module, if their assertions show it.
-    fn misfit(
-        &self,
-        folder: &Path,
-        engine: &PluginEngine,
-        module: &PluginModule,
-    ) -> Option<String> {
-        let path = self.commands.clone().unwrap_or_else(|| folder.join(COMMANDS));
-        // A pipe can be read only once.
-        let file = self.config.commands(Some(&path).filter(|path| path.is_file())?).ok()?;
-        let mismatch = trial::first_mismatch(engine, module, &file).ok()??;
-        Some(format!("{}, {mismatch}: update the file for this plugin", path.display()))
+    fn misfit(&self, engine: &PluginEngine, module: &PluginModule) -> Option<String> {
+        let file = (&self.commands, &self.assertions);
+        let mismatch = trial::first_mismatch(engine, module, file).ok()??;
+        Some(format!("{}, {mismatch}: update the file for this plugin", self.path.display()))
     }
 }
 
@@ -87,21 +116,26 @@ pub(super) fn run(measure: &Measure) -> Result<(), Failure> {
 
 fn alone(measure: &Measure, path: &Path) -> Result<(), Failure> {
     let engine = engine()?;
-    let (_, module) = load(path, &engine)?;
-    let (commands, queries) = measure.read(Path::new(""))?;
-    if let Some(misfit) = measure.misfit(Path::new(""), &engine, &module) {
+    let (bytes, module) = load(path, &engine)?;
+    let mut files = measure.read(Path::new(""))?;
+    let mut scripts = vec![&mut files.commands];
+    scripts.extend(&mut files.queries);
+    let subject = Subject { engine: &engine, module: &module, bytes: &bytes };
+    measure.backup.begin(subject, &measure.config, &mut scripts)?;
+    if let Some(misfit) = files.misfit(&engine, &module) {
         to_stderr(&format!("warning: {misfit}"));
+    }
+    let mut plan = measure.plan(&module, &files);
+    if measure.profile {
+        let file = measure.flame_graph.clone().unwrap_or_else(|| path.with_extension("svg"));
+        return profiled(&engine, &plan, &file, measure.output);
     }
     if let Some(notice) = raft_kv_text::build::own_notice("raft-kv-plugin") {
         to_stderr(&format!("warning: {notice}"));
     }
-    let plan = Plan {
-        module: &module,
-        commands: &commands,
-        queries: queries.as_deref().unwrap_or(&commands),
-        batch: measure.batch.into(),
-        time: measure.duration,
-    };
+    if plan.queries.is_empty() {
+        plan.queries = plan.commands;
+    }
     let report = bench::run(&engine, &plan).map_err(|error| Failure::Here(error.to_string()))?;
     say(&match measure.output {
         Output::Text => report::text(&module.info().manifest, &report),
@@ -109,12 +143,36 @@ fn alone(measure: &Measure, path: &Path) -> Result<(), Failure> {
     })
 }
 
+fn profiled(
+    engine: &PluginEngine,
+    plan: &Plan<'_>,
+    file: &Path,
+    output: Output,
+) -> Result<(), Failure> {
+    let Plan { module, start, commands, queries, time, .. } = *plan;
+    let profile = profile::run(engine, &profile::Plan { module, start, commands, queries, time })?;
+    let shown = file.display().to_string();
+    fs::write(file, profile.flame_graph()).map_err(|error| {
+        Failure::Here(format!("cannot write {shown}: {error}; --flame-graph names another file"))
+    })?;
+    say(&match output {
+        Output::Text => {
+            format!("{}\nthe flame graph is in {shown}", profile.to_string().trim_end())
+        }
+        Output::Json => {
+            let mut fields = json!(profile);
+            fields["flame_graph"] = shown.into();
+            report::json(&module.info().manifest, &fields)
+        }
+    })
+}
+
 fn against_native(measure: &Measure, project: &Path) -> Result<(), Failure> {
     require_rust(project)?;
-    let (commands, queries) = measure.read(project)?;
+    let files = measure.read(project)?;
     let engine = engine()?;
     let (_, module) = load(&build::compile(project, Profile::Release)?, &engine)?;
-    if let Some(misfit) = measure.misfit(project, &engine, &module) {
+    if let Some(misfit) = files.misfit(&engine, &module) {
         return Err(Failure::Plugin(misfit));
     }
     // The system's temporary folder may forbid programs.
@@ -131,13 +189,7 @@ fn against_native(measure: &Measure, project: &Path) -> Result<(), Failure> {
         other => other.into(),
     })?;
     to_stderr(&"measuring");
-    let plan = Plan {
-        module: &module,
-        commands: &commands,
-        queries: queries.as_deref().unwrap_or_default(),
-        batch: measure.batch.into(),
-        time: measure.duration,
-    };
+    let plan = measure.plan(&module, &files);
     let comparison = native::run(&engine, &plan, &program).map_err(|error| match error {
         NativeError::Bench(_) | NativeError::Start(_) => Failure::Here(error.to_string()),
         NativeError::Crashed(_) | NativeError::Stopped(_) => Failure::Plugin(error.to_string()),

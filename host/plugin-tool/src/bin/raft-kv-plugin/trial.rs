@@ -12,10 +12,14 @@ use raft_kv_plugin_tool::{
     playback::{Playback, PlaybackError},
     toolchain,
 };
-use raft_kv_sandbox::{ModuleInfo, PluginEngine, PluginModule, Reuse};
+use raft_kv_sandbox::{ModuleInfo, PluginEngine, PluginModule, Reuse, Tracer};
 use raft_kv_text::to_stderr;
 
-use super::{Configuration, Failure, counted, engine, load, say};
+use super::{
+    Configuration, Failure,
+    backup::{Backup, Subject},
+    counted, engine, load, say,
+};
 
 impl From<PlaybackError> for Failure {
     fn from(error: PlaybackError) -> Self {
@@ -46,10 +50,26 @@ pub(super) fn test(
     config: &Configuration,
     seed: Option<u64>,
 ) -> Result<(), Failure> {
+    test_from(path, commands, (config, &Backup::default()), seed)
+}
+
+/// The same on the rows of a backup, if one is named.
+pub(super) fn test_from(
+    path: &Path,
+    commands: &Path,
+    (config, backup): (&Configuration, &Backup),
+    seed: Option<u64>,
+) -> Result<(), Failure> {
     let engine = engine()?;
-    let (_, module) = load(path, &engine)?;
-    let (script, assertions) = config.commands(commands)?;
-    super::config::validate(&engine, &module, &script)?;
+    let (bytes, module) = load(path, &engine)?;
+    let (mut script, assertions) = config.commands(commands)?;
+    match backup.is_given() {
+        true => {
+            let subject = Subject { engine: &engine, module: &module, bytes: &bytes };
+            backup.begin(subject, config, &mut [&mut script])?;
+        }
+        false => super::config::validate(&engine, &module, &script)?,
+    }
     let play = |is_shown| play(&engine, &module, (&script, &assertions), commands, is_shown);
     let Some(seed) = seed else {
         show_plugin_log();
@@ -91,9 +111,22 @@ fn play(
 ) -> Result<(), Failure> {
     let mut playback = Playback::new(engine, module, script, Reuse::Keep)?;
     let (file, mut ran, mut failed, mut wrong) = (file.display(), 0, 0, 0);
+    let mut tracer = None;
     while let Some((command, outcome)) = playback.step()? {
         if is_shown {
-            say(&format!("{}  {outcome}", label(&command, module.info())))?;
+            say(&format!("{}  {outcome}", label(&command, script, module.info())))?;
+        }
+        if is_shown && outcome.has_faulted() {
+            let is_first = tracer.is_none();
+            let tracer = match &mut tracer {
+                Some(tracer) => tracer,
+                none => none.insert(Tracer::new(engine)?),
+            };
+            let backtrace = playback.backtrace(tracer, &command)?;
+            // The advice for a module without names is given once.
+            if is_first || backtrace.advice().is_none() {
+                backtrace.lines().iter().try_for_each(|line| say(&format!("    {line}")))?;
+            }
         }
         if command.is_wake {
             continue;
@@ -131,7 +164,7 @@ fn play(
 pub(super) fn first_mismatch(
     engine: &PluginEngine,
     module: &PluginModule,
-    (script, assertions): &(Script, Assertions),
+    (script, assertions): (&Script, &Assertions),
 ) -> Result<Option<String>, PlaybackError> {
     let (mut playback, mut ran) = (Playback::new(engine, module, script, Reuse::Keep)?, 0);
     while assertions.count() > 0
@@ -148,9 +181,9 @@ pub(super) fn first_mismatch(
 }
 
 /// A command, with as much of it as the module can see.
-fn label(command: &Command, info: &ModuleInfo) -> String {
+fn label(command: &Command, script: &Script, info: &ModuleInfo) -> String {
     if command.is_wake {
-        return format!("wake at {:?}", command.elapsed());
+        return format!("wake at {:?}", script.elapsed(command));
     }
     let mut label = shown_bytes(&command.payload);
     if info.takes_key {

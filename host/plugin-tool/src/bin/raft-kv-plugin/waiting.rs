@@ -50,6 +50,11 @@ impl Waiting {
         waiting
     }
 
+    /// Adds the step's progress.
+    pub(super) fn tell(&self, progress: &str) {
+        *self.detail.lock() = Some(format!(": {progress}"));
+    }
+
     /// Adds the state of the operations that `admin` waits for.
     pub(super) fn following(&self, admin: Admin) -> Admin {
         let detail = Arc::clone(&self.detail);

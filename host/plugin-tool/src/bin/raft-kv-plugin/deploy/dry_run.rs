@@ -1,5 +1,6 @@
 //! `deploy --dry-run`. It uploads nothing, because an upload takes the version's number, and becomes the
-//! default of new keyspaces. So the shards can try only a module that they already have.
+//! default of new keyspaces. So the shards can try only a module that they already have. With `--shadow`, the
+//! module is uploaded for the trial, and deleted after it.
 
 use std::path::Path;
 
@@ -43,8 +44,12 @@ impl Deploy {
         let mut report = self.report(&keyspace, plugin);
         if is_new {
             report.action = Action::Create;
+            self.skip_shadow()?;
             say(&format!("nothing was changed: the new keyspace {keyspace} would run {label}"))?;
             return Ok(report);
+        }
+        if self.shadow.duration.is_some() {
+            return self.to(client, &bytes).await;
         }
         let client = client.keyspace(&keyspace);
         let interface = describe::interface_of(&bytes).map_err(Failure::Plugin)?;
@@ -63,7 +68,8 @@ impl Deploy {
                 path.display()
             ))?;
         }
-        say(&format!("nothing was changed: keyspace {keyspace} would switch to {label}"))?;
+        report.canary = self.choose_canary(&client, &switch).await?;
+        say(&report.would_switch())?;
         Ok(report)
     }
 }

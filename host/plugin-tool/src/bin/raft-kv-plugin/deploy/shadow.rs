@@ -1,0 +1,246 @@
+//! `deploy --shadow`: has the nodes run the new version beside the running one, before any activation.
+
+mod examples;
+mod verdict;
+
+use std::{io, process, time::Duration};
+
+use clap::Args;
+use raft_kv_client::{
+    Activation, PollCallsResponse, RaftKVClient, Recording, duration, scripting::is_transient,
+};
+use raft_kv_interface::Interface;
+use raft_kv_text::escape;
+use serde::Serialize;
+use serde_json::json;
+use tokio::{
+    signal::unix::{Signal, SignalKind, signal},
+    time::{Instant, sleep},
+};
+
+use super::{Deploy, Report};
+use crate::{Failure, output::warn, say, waiting::Waiting};
+use examples::{Example, Examples};
+use verdict::{Accepted, Counts, Verdict};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The nodes end a trial 30 s after its last poll.
+const LONGEST_SILENCE: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Args)]
+pub(super) struct Shadow {
+    /// First run the new version on live calls for this long, without any effect, and stop if a call differs
+    #[arg(id = "shadow", long = "shadow", value_name = "DURATION", value_parser = trial_time)]
+    pub(super) duration: Option<Duration>,
+    #[command(flatten)]
+    accepted: Accepted,
+}
+
+fn trial_time(text: &str) -> Result<Duration, String> {
+    let time = duration::parse(text).map_err(|error| error.to_string())?;
+    match (Duration::from_secs(1)..=Duration::from_secs(24 * 3600)).contains(&time) {
+        true => Ok(time),
+        false => Err("it has to be between 1s and 1d".to_owned()),
+    }
+}
+
+/// A trial's result in JSON.
+#[derive(Serialize)]
+pub(super) struct Trial {
+    verdict: Verdict,
+    methods: Vec<Counts>,
+    /// The new version's methods and workflows that saw no call.
+    uncalled: Vec<String>,
+    examples: Vec<Example>,
+    /// The nodes and shards that the trial lacked at its end.
+    gaps: Vec<String>,
+}
+
+impl Deploy {
+    /// Runs the trial, if the author has asked for one. Fails unless the deployment may go on.
+    pub(super) async fn try_in_shadow(
+        &self,
+        client: &RaftKVClient,
+        (activation, interface): (Activation, Option<&Interface>),
+        report: &mut Report,
+    ) -> Result<(), Failure> {
+        let Some(time) = self.shadow.duration else { return Ok(()) };
+        let mut examples = Examples::replacing_earlier(&self.source)?;
+        let mut interrupts = Interrupts::catch()
+            .map_err(|error| Failure::Here(format!("cannot catch Ctrl-C: {error}")))?;
+        say(&format!("shadow trial for {}; Ctrl-C ends it", duration::format(time)))?;
+        let mut recording = client.admin().shadow(activation);
+        let watched = tokio::select! {
+            watched = self.watch(&mut recording, time, &mut examples) => watched,
+            () = interrupts.next() => Err(interrupted()),
+        };
+        interrupts.end_program();
+        let last = match recording.stop().await {
+            Ok(last) => last,
+            Err(error) => return Err(watched.err().unwrap_or_else(|| error.into())),
+        };
+        examples.keep(&last.calls)?;
+
+        let trial = Trial::of(&last, interface, examples.into_saved(), &self.shadow.accepted);
+        trial.show()?;
+        let ended = match trial.verdict {
+            Verdict::Differs => Err(trial.refusal(&self.shadow.accepted)),
+            Verdict::Inconclusive => watched.and_then(|()| Err(trial.lack_of_evidence())),
+            Verdict::Same | Verdict::Partial | Verdict::Accepted => watched,
+        };
+        if let Err(failure) = ended {
+            return Err(failure.with(json!({ "shadow": trial })));
+        }
+        say(&trial.conclusion())?;
+        report.shadow = Some(trial);
+        Ok(())
+    }
+
+    /// Polls for `time`, which begins when the trial covers all shards.
+    async fn watch(
+        &self,
+        recording: &mut Recording,
+        time: Duration,
+        examples: &mut Examples,
+    ) -> Result<(), Failure> {
+        let waiting = Waiting::on("the shadow trial");
+        let (asked, mut answered, mut begun) = (Instant::now(), None::<Instant>, None::<Instant>);
+        while begun.is_none_or(|begun| begun.elapsed() < time) {
+            match recording.poll().await {
+                Ok(poll) => {
+                    examples.keep(&poll.calls)?;
+                    waiting.tell(&progress(&poll));
+                    answered = Some(Instant::now());
+                    begun = begun.or(answered.filter(|_| poll.waiting.is_empty()));
+                    if begun.is_none() && asked.elapsed() >= self.timeout {
+                        return Err(Failure::Here(format!(
+                            "nothing was activated, because the shadow trial did not begin within \
+                             --timeout: {}",
+                            escape(&poll.waiting.join("; "))
+                        )));
+                    }
+                }
+                Err(error)
+                    if is_transient(&error)
+                        && answered.unwrap_or(asked).elapsed() < LONGEST_SILENCE => {}
+                Err(error) => {
+                    let message =
+                        format!("nothing was activated, because the shadow trial failed: {error}");
+                    return Err(Failure::of_request(&error, message));
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+}
+
+fn progress(poll: &PollCallsResponse) -> String {
+    let total = Counts::total(&Vec::from_iter(poll.methods.iter().map(Counts::of)));
+    let waiting = String::from_iter(poll.waiting.iter().map(|reason| format!("; {reason}")));
+    format!("{} compared, {} different{waiting}", total.compared, total.different)
+}
+
+fn interrupted() -> Failure {
+    Failure::Here("nothing was activated, because the shadow trial was interrupted".to_owned())
+        .with(json!({ "code": "interrupted", "retryable": true }))
+}
+
+/// Ctrl-C, and the signal with which a CI job is cancelled.
+struct Interrupts([Signal; 2]);
+
+impl Interrupts {
+    fn catch() -> io::Result<Self> {
+        Ok(Interrupts([signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?]))
+    }
+
+    async fn next(&mut self) {
+        let [interrupt, terminate] = &mut self.0;
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    }
+
+    /// Lets the next signal end the program. Tokio never gives a signal its default action back.
+    fn end_program(mut self) {
+        tokio::spawn(async move {
+            self.next().await;
+            process::exit(130);
+        });
+    }
+}
+
+impl Trial {
+    fn of(
+        last: &PollCallsResponse,
+        interface: Option<&Interface>,
+        examples: Vec<Example>,
+        accepted: &Accepted,
+    ) -> Self {
+        let methods = Vec::from_iter(last.methods.iter().map(Counts::of));
+        let mut uncalled = interface.map(methods_of).unwrap_or_default();
+        uncalled.retain(|name| !methods.iter().any(|one| one.method == *name && one.calls > 0));
+        let silent = last.missing.iter().map(|(node, why)| format!("node {node}: {why}"));
+        let mut gaps = Vec::from_iter(silent.chain(last.waiting.iter().cloned()));
+        gaps.sort();
+        let verdict = Verdict::of(&methods, !gaps.is_empty(), accepted);
+        Trial { verdict, methods, uncalled, examples, gaps }
+    }
+
+    fn show(&self) -> Result<(), Failure> {
+        if !self.methods.is_empty() {
+            say(&verdict::table(&self.methods))?;
+        }
+        if !self.uncalled.is_empty() {
+            say(&format!("no call: {}", self.uncalled.join(", ")))?;
+        }
+        verdict::reservations(&self.methods).iter().try_for_each(|text| warn(text))?;
+        for gap in &self.gaps {
+            warn(&format!("the trial may lack calls: {}", escape(gap)))?;
+        }
+        examples::show(&self.examples)
+    }
+
+    fn refusal(&self, accepted: &Accepted) -> Failure {
+        let (reason, options) = verdict::objection(&self.methods, accepted);
+        let message = format!(
+            "nothing was activated, because {reason}: mend the code, or add {options} if that is intended"
+        );
+        Failure::Plugin(message).with(json!({ "code": "shadow_differs" }))
+    }
+
+    fn lack_of_evidence(&self) -> Failure {
+        let reason = match Counts::total(&self.methods).calls {
+            0 => "saw no call: send the keyspace some calls, or give --shadow more time".to_owned(),
+            calls => format!("could compare none of its {calls} calls: give --shadow more time"),
+        };
+        Failure::Here(format!("nothing was activated, because the shadow trial {reason}"))
+            .with(json!({ "code": "shadow_inconclusive", "retryable": true }))
+    }
+
+    fn conclusion(&self) -> String {
+        let Counts { calls, compared, different, .. } = Counts::total(&self.methods);
+        let found = match self.verdict {
+            Verdict::Same => "no difference".to_owned(),
+            Verdict::Partial => "no difference, but it is incomplete: see the warnings".to_owned(),
+            _ if different == 0 => "accepted, although it is incomplete".to_owned(),
+            _ => format!("{different} different, and accepted"),
+        };
+        format!("shadow trial: {compared} of {calls} calls compared; {found}")
+    }
+}
+
+/// The methods and workflows of all types, by the names that clients use.
+fn methods_of(interface: &Interface) -> Vec<String> {
+    let mut all = Vec::new();
+    for one in interface.types() {
+        let prefix = one.added_name().map(|name| format!("{name}.")).unwrap_or_default();
+        let methods = one.methods.iter().map(|method| &method.name);
+        let workflows = one.workflows().iter().map(|workflow| &workflow.name);
+        all.extend(methods.chain(workflows).map(|name| format!("{prefix}{name}")));
+    }
+    all.sort();
+    all.dedup();
+    all
+}
