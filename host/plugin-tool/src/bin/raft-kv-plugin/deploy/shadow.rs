@@ -83,6 +83,7 @@ impl Deploy {
 
         let trial = Trial::of(&last, interface, examples.into_saved(), &self.shadow.accepted);
         trial.show()?;
+        examples::show(&trial.examples, &self.source)?;
         let ended = match trial.verdict {
             Verdict::Differs => Err(trial.refusal(&self.shadow.accepted)),
             Verdict::Inconclusive => watched.and_then(|()| Err(trial.lack_of_evidence())),
@@ -199,7 +200,7 @@ impl Trial {
         for gap in &self.gaps {
             warn(&format!("the trial may lack calls: {}", escape(gap)))?;
         }
-        examples::show(&self.examples)
+        Ok(())
     }
 
     fn refusal(&self, accepted: &Accepted) -> Failure {

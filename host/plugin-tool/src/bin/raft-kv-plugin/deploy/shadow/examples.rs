@@ -110,8 +110,8 @@ fn remove_numbered(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Shows the first example of each method, and the command to run next.
-pub(super) fn show(examples: &[Example]) -> Result<(), Failure> {
+/// Shows the first example of each method, and the command to run next on this project or module.
+pub(super) fn show(examples: &[Example], source: &Path) -> Result<(), Failure> {
     let Some(first) = examples.first() else { return Ok(()) };
     for (place, Example { file, method, key, difference }) in examples.iter().enumerate() {
         if examples[..place].iter().all(|earlier| earlier.method != *method) {
@@ -120,7 +120,13 @@ pub(super) fn show(examples: &[Example]) -> Result<(), Failure> {
         }
     }
     let folder = Path::new(&first.file).parent().unwrap_or(Path::new(FOLDER)).display();
-    say(&format!("examples are in {folder}/; next: raft-kv-plugin replay {}", quoted(&first.file)))
+    let code = match quoted(&source.to_string_lossy()) {
+        here if here == "." => String::new(),
+        project if source.is_dir() => format!(" --dir {project}"),
+        module => format!(" --module {module}"),
+    };
+    let file = quoted(&first.file);
+    say(&format!("examples are in {folder}/; next: raft-kv-plugin replay {file}{code}"))
 }
 
 #[cfg(test)]
