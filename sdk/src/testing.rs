@@ -5,7 +5,8 @@
 //! panic of the plugin is a panic of the test.
 //!
 //! `raft-kv-plugin test --compare` runs the same tests, and then replays their calls on the built
-//! module in the real sandbox: both must give the same results.
+//! module in the real sandbox: both must give the same results. [`TestHost::replay`] runs a call that a node
+//! has recorded.
 
 mod command;
 mod delivery;
@@ -15,6 +16,7 @@ mod events;
 mod objects;
 mod outbox;
 mod record;
+mod replay;
 mod slot;
 mod transaction;
 #[cfg(feature = "objects")]
@@ -30,10 +32,12 @@ pub use self::events::Emitted;
 pub use self::objects::{TestObject, TestObjects, TestType};
 use self::outbox::Outbox;
 pub use self::outbox::{DeadLetter, Sent};
-use self::record::{Ran, Record};
+use self::record::Recorder;
+pub use self::replay::Replayed;
 pub use self::transaction::Aborted;
 pub use crate::http::calls::EndpointSettings;
 use crate::native::{Backend, DEFAULT_FUEL_LIMIT};
+use crate::record::{Call, Entry, Mail};
 use crate::{
     Context, Decode, Encode, Failure, Layout, Level, MAX_CALLER_LEN, MAX_CONFIG_LEN, Migrate,
     Migration, Place, Response, StateMachine, Typed, TypedMachine,
@@ -85,7 +89,7 @@ pub struct TestHost<M> {
     /// The layout of the last successful migration.
     layout: Layout,
     transaction: Option<transaction::Open>,
-    record: Option<Record>,
+    record: Option<Recorder>,
     machine: PhantomData<fn() -> M>,
 }
 
@@ -113,7 +117,7 @@ impl<M: StateMachine> TestHost<M> {
             retry_times: BTreeMap::new(),
             layout: Layout::new(1, &[]),
             transaction: None,
-            record: Record::begin(std::any::type_name::<M>()),
+            record: Recorder::begin(std::any::type_name::<M>()),
             machine: PhantomData,
         }
     }
@@ -121,7 +125,7 @@ impl<M: StateMachine> TestHost<M> {
     /// Applies one command, alone in its log entry, and gives its response or failure.
     pub fn apply(&mut self, command: &[u8]) -> Result<Vec<u8>, Failure> {
         self.log_index += 1;
-        let result = self.run("apply", 0, command, |context| M::apply(context, command));
+        let result = self.run(Entry::Apply, 0, command, |context| M::apply(context, command));
         self.take_turns();
         result
     }
@@ -136,14 +140,14 @@ impl<M: StateMachine> TestHost<M> {
         positioned
             .map(|(position, command)| {
                 let command = command.as_ref();
-                self.run("apply", position, command, |context| M::apply(context, command))
+                self.run(Entry::Apply, position, command, |context| M::apply(context, command))
             })
             .collect()
     }
 
     /// Answers one query.
     pub fn query(&mut self, request: &[u8]) -> Result<Vec<u8>, Failure> {
-        self.run("query", 0, request, |context| M::query(context, request))
+        self.run(Entry::Query, 0, request, |context| M::query(context, request))
     }
 
     /// Sets the routing key of the commands and queries that follow. The slot stays the same, as it
@@ -271,19 +275,19 @@ impl<M: StateMachine> TestHost<M> {
             layout.migrate(context, request.as_bytes())?;
             Ok(Response::empty())
         };
-        self.run("migrate", 0, request.as_bytes(), migrate)?;
+        self.run(Entry::Migrate, 0, request.as_bytes(), migrate)?;
         self.layout = *layout;
         Ok(())
     }
 
     fn run(
         &mut self,
-        what: &'static str,
+        entry: Entry,
         mut position: u32,
         input: &[u8],
         work: impl FnOnce(&mut Context<'_>) -> Result<Response, Failure>,
     ) -> Result<Vec<u8>, Failure> {
-        let has_client = matches!(what, "apply" | "query");
+        let has_client = matches!(entry, Entry::Apply | Entry::Query);
         if !has_client || self.origin.is_some() {
             self.check_no_transaction();
         }
@@ -296,46 +300,52 @@ impl<M: StateMachine> TestHost<M> {
         if let Some(record) = &mut self.record {
             record.note(self.slot, stored);
         }
-        let ran = Ran {
-            what,
-            place,
+        let call = Call {
+            entry,
+            slot: self.slot,
+            slots: 0,
+            index: self.log_index,
+            time_ms: self.time_ms,
+            position,
             generation: self.generation,
-            fuel_limit: self.fuel_limit,
-            seed: if what == "query" { crate::random::NO_SEED } else { seed(place) },
-            input,
-            key: if has_client { &self.key } else { &[] },
-            caller: self.caller.as_deref().filter(|_| has_client),
-            config: &self.config,
-            origin: self.origin.take(),
-            met_full_outbox: false.into(),
+            seed: if entry == Entry::Query { crate::random::NO_SEED } else { seed(place) },
+            input: input.to_vec(),
+            key: if has_client { self.key.clone() } else { Vec::new() },
+            caller: self.caller.clone().filter(|_| has_client),
+            config: self.config.clone(),
+            mail: self.origin.take().map(|origin| Mail { origin, hops: 1, ..Mail::default() }),
+            turn_seed: None,
         };
         let load = self.outbox.load(self.slot).clone();
-        let mut command = Command::new(&ran, stored, &mut self.logs, load);
+        let mut command = Command::new(&call, self.fuel_limit, stored, &mut self.logs, load);
         let result = {
             let mut context = Context::new(Backend::new(&mut command), None);
             let prepared = if has_client { self.layout.prepare(&mut context) } else { Ok(()) };
             prepared.and_then(|()| work(&mut context)).map(Response::into_vec)
         };
-        let effects = if result.is_ok() {
-            command.commit()
-        } else {
-            command.undo();
-            Effects::default()
-        };
-        if let Some(record) = &mut self.record {
-            record.ran(&ran, &result, &effects);
+        let has_met_full_outbox = command.has_met_full_outbox;
+        let effects = command.end(result.is_ok());
+        if let Some(record) = self.record.as_mut().filter(|_| !has_met_full_outbox) {
+            record.ran(call, effects.outcome(&result));
         }
         if let (Some(open), Err(failure)) = (&mut self.transaction, &result) {
             open.fail(position, failure);
         }
-        let pending =
-            self.wake_times.remove(&self.slot).filter(|_| what != "wake" || result.is_err());
-        if let Some(time_ms) = pending.into_iter().chain(effects.wake_ms).min() {
-            self.wake_times.insert(self.slot, time_ms);
+        if entry == Entry::Wake && result.is_ok() {
+            self.wake_times.remove(&self.slot);
+        }
+        self.keep(effects);
+        result
+    }
+
+    /// Takes the wake time, the events and the messages of a call in the slot in use.
+    fn keep(&mut self, effects: Effects) {
+        if let Some(time_ms) = effects.wake_ms {
+            let pending = self.wake_times.entry(self.slot).or_insert(time_ms);
+            *pending = time_ms.min(*pending);
         }
         self.events.extend(effects.events);
         effects.sent.into_iter().for_each(|sent| self.outbox.push_new(sent));
-        result
     }
 }
 
@@ -348,7 +358,7 @@ impl<M: StateMachine + Migrate> TestHost<M> {
         let request = request.as_bytes();
         let migrate =
             |context: &mut Context<'_>| M::migrate(context, migration).map(|()| Response::empty());
-        self.run("migrate", 0, request, migrate).map(drop)
+        self.run(Entry::Migrate, 0, request, migrate).map(drop)
     }
 }
 

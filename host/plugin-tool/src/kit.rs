@@ -61,6 +61,8 @@ enum Action {
     Handle(String, Box<Letter>),
     Callback(Box<Letter>, Ending),
     Activate(usize, Activation),
+    /// Runs a node's record, whose rows then replace the keyspace's.
+    Replay(PathBuf),
 }
 
 /// Answers each line of `input` with one line, until it ends.
@@ -170,6 +172,7 @@ impl Kit {
             Action::Advance(time_ms) => keyspace.advance(time_ms),
             Action::Handle(source, letter) => keyspace.handle(&source, *letter),
             Action::Callback(letter, ending) => keyspace.call_back(*letter, ending),
+            Action::Replay(path) => keyspace.replay(&path),
             Action::Activate(version, activation) => {
                 keyspace.activate(version_at(&self.versions, version)?, activation)
             }

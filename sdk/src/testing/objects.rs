@@ -3,11 +3,12 @@
 use std::marker::PhantomData;
 use std::ops::{Deref, DerefMut};
 use std::panic::RefUnwindSafe;
+use std::path::Path;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{Aborted, Emitted, Sent, TestHost, transaction};
+use super::{Aborted, Emitted, Replayed, Sent, TestHost, transaction};
 use crate::Failure;
 use crate::mail::Destination;
 use crate::object::__private::{Data, Kind, Scope, Writer};
@@ -115,6 +116,13 @@ impl<O: Methods> TestObjects<O> {
         calls: impl FnOnce(&mut Self) -> Result<T>,
     ) -> Result<T, Aborted<Error>> {
         transaction::run(self, |objects| &mut objects.0, calls)
+    }
+
+    /// [`TestHost::replay`] for objects, also of a timer or a workflow's step:
+    /// `assert!(shop.replay("faults/1.record").passes())`.
+    #[track_caller]
+    pub fn replay(&mut self, path: impl AsRef<Path>) -> Replayed {
+        self.0.replay_with_wakes(path)
     }
 
     /// [`TestHost::deliver`], with the first new dead letter's error.

@@ -1,6 +1,7 @@
 //! Wakes in the test host, sent as a shard's leader sends them.
 
 use super::TestHost;
+use crate::record::Entry;
 use crate::wake::AFTER_FAILURE;
 use crate::{Failure, StateMachine, Wake};
 
@@ -30,7 +31,8 @@ impl<M: StateMachine + Wake> TestHost<M> {
     fn send_wake(&mut self, payload: &[u8]) -> Result<(), Failure> {
         self.log_index += 1;
         let layout = self.layout;
-        let result = self.run("wake", 0, payload, |context| layout.wake::<M>(context, payload));
+        let result =
+            self.run(Entry::Wake, 0, payload, |context| layout.wake::<M>(context, payload));
         if result.is_err() {
             self.retry_times.insert(self.slot, self.time_ms.saturating_add(RETRY_MS));
         }

@@ -18,6 +18,7 @@ mod money;
 mod objects;
 mod pending;
 mod replaced;
+mod replays;
 mod requests;
 mod results;
 mod slips;

@@ -13,6 +13,7 @@ import type {
   EventOf,
   Handle,
   LogLine,
+  Replayed,
   RunState,
   StartOptions,
   State,
@@ -292,6 +293,19 @@ class TestObjects<T> {
       timers: Object.fromEntries(timers) as State["timers"],
       ...(callbacks && { callbacks: callbacks.map(([, call]) => call) }),
     };
+  }
+
+  /**
+   * Runs a record from `raft-kv-client plugin faults --save`: `assert.ok(replayed.passes, replayed.report)`. It rejects
+   * if the file is no record of this plugin, or if the call reads a row that the record lacks.
+   *
+   * The keyspace then has the record's rows with the call's writes, and the record's time and configuration. For later
+   * calls, rows that the record lacks are absent.
+   *
+   * @param file The record, relative to the project's folder.
+   */
+  async replay(file: string): Promise<Replayed> {
+    return this.keyspace.replay(file);
   }
 
   /** Sets the keyspace's configuration. It rejects with a `SwitchError` if the plugin refuses that. */

@@ -6,7 +6,7 @@ import type { Description, TypeDescription } from "../src/description.js";
 import type { Ending, Letter } from "./letters.js";
 import { Outbox } from "./outbox.js";
 import { ask } from "./tool.js";
-import { CallError, type LogLine, type Settings, SwitchError, type SwitchOptions } from "./types.js";
+import { CallError, type LogLine, type Replayed, type Settings, SwitchError, type SwitchOptions } from "./types.js";
 import { parse, revive } from "./values.js";
 
 /** The most unread events, log lines and warnings of each kind. The oldest go first. */
@@ -26,6 +26,8 @@ interface Activation extends Settings {
 interface Report {
   answer: string | null;
   failure: { code: string; status: number; message: string; fault?: string | null } | null;
+  /** The functions at a method's fault. */
+  backtrace: string[];
   refusal: string | null;
   breaks: string[];
   events: [type: string, key: string, json: string][];
@@ -107,6 +109,13 @@ export class Keyspace {
     });
   }
 
+  /** Runs a node's record, and goes on from its rows, time and configuration. */
+  async replay(file: string): Promise<Replayed> {
+    const { config, ...replayed } = (await this.run({ replay: path.resolve(file) })) as Replayed & { config: string };
+    this.active = { ...this.active, config };
+    return replayed;
+  }
+
   /** Runs a handler or a callback. */
   async runMail(action: object): Promise<Ending> {
     const report = await ask<Report>({ act: [this.id, action] });
@@ -171,7 +180,9 @@ export class Keyspace {
     if (refusal !== null) throw new SwitchError(refusal, breaks);
     if (failure) {
       const { code, status, message, fault } = failure;
-      throw Object.assign(new CallError(code, status, message), fault && { fault });
+      const [error, { backtrace }] = [new CallError(code, status, message), report];
+      if (backtrace.length > 0) error.stack = [error.stack, "  in the plugin:", ...backtrace].join("\n    ");
+      throw Object.assign(error, fault && { fault, backtrace });
     }
     return parse(answer ?? "null");
   }

@@ -54,6 +54,41 @@ export interface LogLine {
   text: string;
 }
 
+/** The result of a recorded call, and the numbers of its effects. */
+export interface ReplayOutcome {
+  /** The answer as JSON text; `null` if the call fails. */
+  answer: string | null;
+  /** The kind is `failed` for the plugin's own error, and otherwise that of a fault, such as `panic`. */
+  failure: { kind: string; code: number; message: string } | null;
+  writes: number;
+  events: number;
+  messages: number;
+  /** The plugin's functions at a fault, innermost first. */
+  backtrace: string[];
+}
+
+/** A recorded call, with its outcomes on the node and with this build. */
+export interface Replayed {
+  /** The name of the plugin that ran the call on the node. */
+  plugin: string;
+  /** That plugin's version. */
+  version: string;
+  key: string;
+  method: string;
+  /** The method's name and its arguments. */
+  request: string;
+  recorded: ReplayOutcome;
+  outcome: ReplayOutcome;
+  differences: ("answers" | "writes" | "events" | "messages" | "faults")[];
+  /** Whether the rows were migrated from an older layout. Writes are then not compared. */
+  migrated: boolean;
+  verdict: "same" | "mended" | "differs" | "faults";
+  /** Whether the verdict is `same` or `mended`. */
+  passes: boolean;
+  /** All of this as lines for people. */
+  report: string;
+}
+
 /** An object as it is stored: plain JSON under the stored names. */
 export interface State {
   fields: Record<string, unknown>;
@@ -164,6 +199,8 @@ export class CallError extends Error {
   declare call?: number;
   /** The kind of a fault, such as `panic` or `out_of_fuel`. */
   declare fault?: string;
+  /** The plugin's functions at a method's fault, innermost first. They are also at the end of `stack`. */
+  declare backtrace?: string[];
 
   constructor(
     /** The error's name, such as `not_found` or `already_here`, or `plugin_error` for a fault. */

@@ -1,15 +1,16 @@
 //! A test's keyspace: one slot in memory, and a time that moves only on request.
 
-use std::{mem, rc::Rc};
+use std::{mem, path::Path, rc::Rc};
 
 use bytes::Bytes;
 use raft_kv_engine::{LocalSwitch, limits_of};
 use raft_kv_interface::Kind;
 use raft_kv_proto::object::method_call;
 use raft_kv_sandbox::{
-    Call, Executor, FailureKind, MemoryStorage, PluginEngine, PluginFailure, PluginResult,
-    QueryResult, Reuse, Seed,
+    Call, Executor, FailureKind, Invocation, InvocationKind, MemoryStorage, Outgoing, PluginEngine,
+    PluginFailure, PluginResult, PluginStorage, QueryResult, Reuse, Seed,
 };
+use raft_kv_sdk::record::Record;
 use raft_kv_storage::Allowance;
 use raft_kv_topology::{
     fuel_advice::{self, ANY_ACTIVATION},
@@ -24,6 +25,7 @@ use super::{
     outbox::{Errand, Outbox},
 };
 use crate::commands::{Command, SLOT};
+use crate::replay::{self, Replay};
 use crate::wakes::Wakes;
 
 /// Ends a timer that keeps setting itself within seconds.
@@ -160,8 +162,43 @@ impl Keyspace {
         if let Err(failure) = &mut result {
             fuel_advice::add(&mut failure.message, Some(method), || ANY_ACTIVATION.to_owned());
         }
+        if result.as_ref().is_err_and(|failure| failure.kind != FailureKind::Failed) {
+            let invocation = match writes {
+                true => Invocation::new(InvocationKind::Command, command.call(self.index)),
+                false => Invocation::new(InvocationKind::Query, self.query_call(command)),
+            };
+            let version = (&self.version.module, &limits_of(self.allowance));
+            let storage = Box::new(self.storage.clone());
+            self.report.backtrace = replay::backtrace(&self.engine, version, &invocation, storage)?;
+        }
         self.report.answer(result);
         Ok(())
+    }
+
+    /// Answers with the report on a record, and goes on from the record's rows, time and configuration.
+    pub(super) fn replay(&mut self, path: &Path) -> Result<()> {
+        let replayed = replay::run(&self.engine, &self.version.module, Record::read(path)?)
+            .map_err(|error| format!("{}: {error}", path.display()))?;
+        let mut answer = replayed.json();
+        answer["report"] = replayed.lines().join("\n").into();
+        let Replay { record: Record { call, .. }, outcome, mut storage, .. } = replayed;
+        answer["config"] = String::from_utf8_lossy(&call.config).into_owned().into();
+        self.report.answer(Ok(answer.to_string().into()));
+        (self.storage, self.wakes) = Default::default();
+        for (key, value) in storage.rows() {
+            self.storage.insert(SLOT, &key[size_of::<u32>()..], value);
+        }
+        if let Some(time_ms) = storage.wake_time(call.slot) {
+            self.storage.begin(SLOT);
+            self.storage.wake_at(time_ms)?;
+            self.storage.seal();
+        }
+        (self.index, self.time_ms, self.config) = (call.index, call.time_ms, call.config.into());
+        outcome.events.iter().for_each(|(topic, data)| self.report.emit(topic, data));
+        storage.take_sent().into_iter().try_for_each(|mut sent| {
+            sent.slot = SLOT;
+            self.post(sent)
+        })
     }
 
     pub(super) fn inspect(&mut self, query: &str, request: &Value) -> Result<()> {
@@ -361,14 +398,25 @@ impl Keyspace {
         self.storage.gate = None;
         self.storage.take_sealed();
         for sent in self.storage.take_sent() {
-            match sent.is_turn {
-                true => self.turns.asked.push_back(sent),
-                false => self.report.sent.push(self.outbox.add(sent)?),
-            }
+            self.post(sent)?;
         }
-        self.report.emit(&batch.events);
+        for event in batch.events.iter() {
+            self.report.emit(event.topic, event.data);
+        }
         let result = batch.results.pop().expect("the first command of a batch always runs");
         Ok((result, batch.fuel - batch.trap_fuel > self.fuel() / 2))
+    }
+
+    fn post(&mut self, sent: Outgoing) -> Result<()> {
+        match sent.is_turn {
+            true => self.turns.asked.push_back(sent),
+            false => self.report.sent.push(self.outbox.add(sent)?),
+        }
+        Ok(())
+    }
+
+    fn query_call(&self, command: &Command) -> Call {
+        Call { seed: Seed::Given([0; 32]), ..command.call(self.index) }
     }
 
     /// Like [`Self::apply`]. A query's fuel is not reported, so it first runs with half of it.
@@ -379,7 +427,7 @@ impl Keyspace {
                 &self.version.module,
                 &limits_of(self.allowance),
                 budget,
-                Call { seed: Seed::Given([0; 32]), ..command.call(self.index) },
+                self.query_call(command),
                 Box::new(mem::take(&mut self.storage)),
             )?;
             self.storage = MemoryStorage::back(outcome.storage).unwrap_or_default();

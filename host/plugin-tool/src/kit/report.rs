@@ -1,7 +1,7 @@
 //! The result and the output of one action of a test.
 
 use raft_kv_proto::object::ObjectError;
-use raft_kv_sandbox::{Events, FailureKind, LogLine, PluginFailure, PluginResult};
+use raft_kv_sandbox::{FailureKind, LogLine, PluginFailure, PluginResult};
 use raft_kv_topology::fuel_advice::{self, ANY_ACTIVATION};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -13,6 +13,8 @@ use super::{Ending, Letter, mail::Hex};
 pub(super) struct Report {
     answer: Option<String>,
     pub(super) failure: Option<Value>,
+    /// The functions at a method's fault.
+    pub(super) backtrace: Vec<String>,
     /// Why an activation did not take place.
     pub(super) refusal: Option<String>,
     pub(super) breaks: Vec<String>,
@@ -62,15 +64,13 @@ impl Report {
         );
     }
 
-    pub(super) fn emit(&mut self, events: &Events) {
-        for event in events.iter() {
-            let added = event.topic.strip_prefix(b"\xff").map(text);
-            let (of, key) = match added.as_ref().and_then(|topic| topic.split_once('/')) {
-                Some((of, key)) => (of.to_owned(), key.to_owned()),
-                None => (String::new(), text(event.topic)),
-            };
-            self.events.push((of, key, text(event.data)));
-        }
+    pub(super) fn emit(&mut self, topic: &[u8], data: &[u8]) {
+        let added = topic.strip_prefix(b"\xff").map(text);
+        let (of, key) = match added.as_ref().and_then(|topic| topic.split_once('/')) {
+            Some((of, key)) => (of.to_owned(), key.to_owned()),
+            None => (String::new(), text(topic)),
+        };
+        self.events.push((of, key, text(data)));
     }
 
     /// Drops the events and messages of a call that was undone.

@@ -1,0 +1,218 @@
+//! A call's result and effects, and the comparison of two outcomes.
+
+use std::collections::BTreeMap;
+
+use crate::codes;
+
+/// A node cuts a failure's message to this length, and a test host does not.
+const MAX_MESSAGE_LEN: usize = 4 << 10;
+/// The codes with which the SDK reports a fault of the plugin or of its data.
+const FAULT_CODES: [u32; 3] = [codes::OBJECT + 500, codes::UNREADABLE, codes::UNWRITABLE];
+/// The beginning of the answer of a workflow's turn that holds its run.
+const FAULTY_TURN: &[u8] = b"$turn f";
+
+/// A call's result and effects. Queries and failed calls have no effects.
+///
+/// `==` is exact, which suits two runs of one module. [`differences`](Self::differences) compares two versions.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Outcome {
+    /// The result.
+    pub ending: Ending,
+    /// The keys that it wrote, without their slot. `None` is a delete.
+    pub writes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    /// The topics and data of its events, in order.
+    pub events: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The messages and HTTP calls that the outbox accepted, in order.
+    pub messages: Vec<Message>,
+    /// The earliest wake that it asked for.
+    pub wake_ms: Option<u64>,
+    /// Set if the rows were first migrated to another layout: the writes and the wake time are then not compared.
+    pub has_incomparable_writes: bool,
+}
+
+/// The result of a call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Ending {
+    /// It succeeded, with this response.
+    Answer(Vec<u8>),
+    /// The plugin refused it.
+    Refusal {
+        /// The plugin's code.
+        code: u32,
+        /// The plugin's message.
+        message: String,
+    },
+    /// The plugin crashed, or exceeded a limit.
+    Fault {
+        /// The cause.
+        kind: FaultKind,
+        /// The panic's or the host's message.
+        message: String,
+    },
+}
+
+impl Default for Ending {
+    fn default() -> Self {
+        Self::Answer(Vec::new())
+    }
+}
+
+impl Ending {
+    fn agrees_with(&self, other: &Self) -> bool {
+        fn cut(message: &str) -> &str {
+            &message[..message.floor_char_boundary(MAX_MESSAGE_LEN)]
+        }
+        match (self, other) {
+            (Self::Refusal { code, message }, Self::Refusal { code: other, message: said }) => {
+                code == other && cut(message) == cut(said)
+            }
+            (Self::Fault { kind, .. }, Self::Fault { kind: other, .. }) => kind == other,
+            _ => self == other,
+        }
+    }
+}
+
+/// The cause of a fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FaultKind {
+    /// A panic, or an exception that was not caught.
+    Panic,
+    /// An illegal instruction or memory access.
+    Trap,
+    /// The fuel limit was exceeded.
+    OutOfFuel,
+    /// The memory limit was exceeded.
+    MemoryLimit,
+    /// The call stack was exhausted.
+    CallDepth,
+    /// The plugin broke a rule of the ABI.
+    BadCall,
+}
+
+impl FaultKind {
+    pub(super) const ALL: [Self; 6] = [
+        Self::Panic,
+        Self::Trap,
+        Self::OutOfFuel,
+        Self::MemoryLimit,
+        Self::CallDepth,
+        Self::BadCall,
+    ];
+
+    /// Its name in a record, such as `out-of-fuel`.
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Panic => "panic",
+            Self::Trap => "trap",
+            Self::OutOfFuel => "out-of-fuel",
+            Self::MemoryLimit => "memory-limit",
+            Self::CallDepth => "call-depth",
+            Self::BadCall => "bad-call",
+        }
+    }
+}
+
+/// The arguments of an accepted `send`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Message {
+    /// 0 for the own keyspace, 1 for another, 2 for an endpoint.
+    pub kind: u32,
+    /// The destination's name; empty for the own keyspace.
+    pub to: String,
+    /// The target's routing key, or the request's method and path.
+    pub key: Vec<u8>,
+    /// The target's command, or the request's headers and body.
+    pub payload: Vec<u8>,
+    /// The sending key.
+    pub from: Vec<u8>,
+    /// Empty without a callback.
+    pub token: Vec<u8>,
+}
+
+impl Message {
+    /// The payload without the message's cause, which the SDK writes as white space after JSON.
+    pub(super) fn content(&self) -> &[u8] {
+        let json = self.payload.trim_ascii_end();
+        if self.kind == 0 && json.ends_with(b"}") { json } else { &self.payload }
+    }
+
+    fn compared(&self) -> (u32, [&[u8]; 5]) {
+        (self.kind, [self.to.as_bytes(), &self.key, self.content(), &self.from, &self.token])
+    }
+}
+
+/// The parts in which two outcomes differ.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Differences {
+    /// The responses or refusals.
+    pub answers: bool,
+    /// The written rows, or the wake times.
+    pub writes: bool,
+    /// The events.
+    pub events: bool,
+    /// The messages and HTTP calls.
+    pub messages: bool,
+    /// Only one call faults, or their faults differ. No other part is then set.
+    pub faults: bool,
+}
+
+impl Differences {
+    /// Whether the outcomes agree.
+    #[must_use]
+    pub fn is_empty(self) -> bool {
+        self == Self::default()
+    }
+
+    /// The names of the parts that differ, such as `["answers", "writes"]`.
+    #[must_use]
+    pub fn names(self) -> Vec<&'static str> {
+        let parts = [
+            (self.answers, "answers"),
+            (self.writes, "writes"),
+            (self.events, "events"),
+            (self.messages, "messages"),
+            (self.faults, "faults"),
+        ];
+        parts.into_iter().filter_map(|(differs, name)| differs.then_some(name)).collect()
+    }
+}
+
+impl Outcome {
+    /// Whether the call crashed, exceeded a limit, failed with an object's internal error (status 500), could not
+    /// decode or encode a value, or is a workflow's turn that holds its run.
+    #[must_use]
+    pub fn is_fault(&self) -> bool {
+        match &self.ending {
+            Ending::Answer(response) => response.starts_with(FAULTY_TURN),
+            Ending::Refusal { code, .. } => FAULT_CODES.contains(code),
+            Ending::Fault { .. } => true,
+        }
+    }
+
+    /// Compares two outcomes of one call. Two [`Ending::Fault`]s of one kind agree, since their messages hold line
+    /// numbers, which move between versions.
+    #[must_use]
+    pub fn differences(&self, other: &Self) -> Differences {
+        let has_other_ending = !self.ending.agrees_with(&other.ending);
+        if self.is_fault() || other.is_fault() {
+            return Differences { faults: has_other_ending, ..Differences::default() };
+        }
+        let is_comparable = !self.has_incomparable_writes && !other.has_incomparable_writes;
+        let own_messages = self.messages.iter().map(Message::compared);
+        Differences {
+            answers: has_other_ending,
+            writes: is_comparable && (self.writes != other.writes || self.wake_ms != other.wake_ms),
+            events: self.events != other.events,
+            messages: own_messages.ne(other.messages.iter().map(Message::compared)),
+            faults: false,
+        }
+    }
+
+    /// Whether a replay with this outcome passes: it does not fault, and it either mends a recorded fault or agrees
+    /// with the recorded outcome.
+    #[must_use]
+    pub fn passes(&self, recorded: &Self) -> bool {
+        !self.is_fault() && (recorded.is_fault() || self.differences(recorded).is_empty())
+    }
+}
