@@ -179,15 +179,21 @@ impl Differences {
 }
 
 impl Outcome {
-    /// Whether the call crashed, exceeded a limit, failed with an object's internal error (status 500), could not
-    /// decode or encode a value, or is a workflow's turn that holds its run.
+    /// The kind of its fault. These count as panics: an object's internal error (status 500), a value that the SDK
+    /// cannot decode or encode, and a workflow's turn that holds its run. Other refusals are no faults.
+    #[must_use]
+    pub fn fault(&self) -> Option<FaultKind> {
+        match &self.ending {
+            Ending::Answer(answer) => answer.starts_with(FAULTY_TURN).then_some(FaultKind::Panic),
+            Ending::Refusal { code, .. } => FAULT_CODES.contains(code).then_some(FaultKind::Panic),
+            Ending::Fault { kind, .. } => Some(*kind),
+        }
+    }
+
+    /// Whether it has a [fault](Self::fault).
     #[must_use]
     pub fn is_fault(&self) -> bool {
-        match &self.ending {
-            Ending::Answer(response) => response.starts_with(FAULTY_TURN),
-            Ending::Refusal { code, .. } => FAULT_CODES.contains(code),
-            Ending::Fault { .. } => true,
-        }
+        self.fault().is_some()
     }
 
     /// Compares two outcomes of one call. Two [`Ending::Fault`]s of one kind agree, since their messages hold line
