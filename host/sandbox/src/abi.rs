@@ -19,6 +19,9 @@ pub(super) const QUERY: &str = "query";
 pub(super) const MIGRATE: &str = "migrate";
 /// The optional export that judges a configuration. The prefix keeps it apart from a module's own names.
 pub(super) const VALIDATE_CONFIG: &str = "raftkv_validate_config";
+/// The optional export by which an interpreter reports its frames after a trap. Only a tracer calls it. Its
+/// result has the address of the text in the upper 32 bits, and the length in the lower.
+pub(super) const FRAMES: &str = "raftkv_frames";
 
 /// The import by which a module asks for the routing keys of its commands.
 pub(super) const KEY: &str = "key";

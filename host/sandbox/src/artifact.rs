@@ -18,7 +18,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::check::check;
 use super::engine::PluginEngine;
-use super::error::ModuleError;
+use super::error::{HostError, ModuleError};
 use super::linked::Linked;
 use super::module::{ModuleHash, PluginModule};
 
@@ -74,8 +74,9 @@ impl PluginModule {
         let header = Header::read(engine, &mut artifact).filter(|header| header.module == hash);
         let header = header.ok_or(ArtifactError::Other)?;
         let mut part = || header.read_part(&mut artifact).ok_or(ArtifactError::Damaged);
-        let (code, memory) = (deserialize(engine.engine(), &part()?)?, part()?);
-        let memory = (!memory.is_empty()).then(|| deserialize(engine.engine(), &memory));
+        let load = |part: &[u8]| deserialize(engine.engine(), part).map_err(ArtifactError::Refused);
+        let (code, memory) = (load(&part()?)?, part()?);
+        let memory = (!memory.is_empty()).then(|| load(&memory));
         let linked =
             Linked::new(engine, code, memory.transpose()?).map_err(ModuleError::Compile)?;
         Ok(PluginModule::of(engine, (bytes, hash), check(bytes)?, (linked, header.code)))
@@ -95,6 +96,16 @@ pub(super) fn code_in(
 ) -> Option<Module> {
     let header = Header::read(engine, &mut artifact).filter(|header| header.code == hash)?;
     deserialize(engine.engine(), &header.read_part(&mut artifact)?).ok()
+}
+
+impl Linked {
+    /// The same machine code in another engine with the same settings for it.
+    pub(super) fn copy_to(&self, engine: &PluginEngine) -> Result<Linked, HostError> {
+        let copy = |part: &Module| deserialize(engine.engine(), &part.serialize()?);
+        let copied =
+            || Linked::new(engine, copy(self.code())?, self.memory().map(copy).transpose()?);
+        copied().map_err(HostError::Wasmtime)
+    }
 }
 
 struct Header {
@@ -133,12 +144,12 @@ fn checksum(code: ModuleHash, part: &[u8]) -> [u8; 16] {
 }
 
 #[allow(unsafe_code)]
-fn deserialize(engine: &Engine, code: &[u8]) -> Result<Module, ArtifactError> {
+fn deserialize(engine: &Engine, code: &[u8]) -> wasmtime::Result<Module> {
     // SAFETY: this program's `artifact` wrote these bytes into the node's own data folder, with the
     // same settings: the header says so and the engine checks again. The checksum shows that they
     // are unchanged. An attacker who can forge a file there can change the node's data and program
-    // as well.
-    unsafe { Module::deserialize(engine, code) }.map_err(ArtifactError::Refused)
+    // as well. The bytes of `copy_to` have never left the process.
+    unsafe { Module::deserialize(engine, code) }
 }
 
 /// Names the engine's version and all settings that compiled code depends on.

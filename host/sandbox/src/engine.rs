@@ -12,6 +12,7 @@ use wasmtime::{
     PoolingAllocationConfig, Strategy, WasmBacktraceDetails,
 };
 
+use super::backtrace::MAX_STACK_FRAMES;
 use super::check::MAX_TABLES;
 use super::error::HostError;
 use super::executor::{LEAST_KEPT_BYTES, MAX_KEPT_BYTES};
@@ -56,8 +57,8 @@ const SPARE_INSTANCES: usize = 2;
 const MAX_INSTANCE_BYTES: usize = 8 << 20;
 
 /// Bytes at the start of a memory that are wiped by hand between two uses instead of being returned
-/// to the kernel: a fresh instance of a small plugin then takes no page fault.
-const KEPT_RESIDENT_BYTES: usize = 64 << 10;
+/// to the kernel: a call that outgrows its image then takes few page faults in its next instance.
+const KEPT_RESIDENT_BYTES: usize = 8 << 20;
 /// Free places in the pool that may hold such bytes.
 const MAX_WARM_PLACES: u32 = 8;
 
@@ -75,6 +76,8 @@ pub struct PluginEngine {
     pub log_lines_per_second: u32,
     /// The latest log lines of its modules.
     pub recent_lines: Arc<crate::RecentLines>,
+    /// The use of their objects' methods.
+    pub method_counts: Arc<crate::MethodCounts>,
 }
 
 impl PluginEngine {
@@ -146,7 +149,7 @@ impl PluginEngine {
         let wishes = RESIDENT_PLACES.map(|places| places.min(32 * executors));
         let residents = wishes.into_iter().find(has_room).unwrap_or(1);
         let seats = Seats { residents: Places::new(residents), ..Seats::new(executors, kept) };
-        PluginEngine::with(&pooled(instances(size) + residents), seats)
+        PluginEngine::with(&pooled(instances(size) + residents), seats, SlotRule::default())
     }
 
     /// Sets up an engine for compiling only. It reserves no address space.
@@ -156,13 +159,20 @@ impl PluginEngine {
     pub fn for_compiling() -> Result<PluginEngine, HostError> {
         let mut config = config().map_err(HostError::Engine)?;
         config.allocation_strategy(InstanceAllocationStrategy::OnDemand);
-        PluginEngine::with(&config, Seats::new(0, 0))
+        PluginEngine::with(&config, Seats::new(0, 0), SlotRule::default())
     }
 
-    fn with(config: &Config, seats: Seats) -> Result<PluginEngine, HostError> {
+    /// An engine for one executor, which runs this engine's machine code and notes the stack at each trap.
+    pub(super) fn for_tracing(&self) -> Result<PluginEngine, HostError> {
+        let mut config = config().map_err(HostError::Engine)?;
+        config.allocation_strategy(InstanceAllocationStrategy::OnDemand);
+        config.wasm_backtrace_max_frames(Some(MAX_STACK_FRAMES));
+        PluginEngine::with(&config, Seats::new(1, 0), Arc::clone(&self.slots))
+    }
+
+    fn with(config: &Config, seats: Seats, slots: SlotRule) -> Result<PluginEngine, HostError> {
         let engine = Engine::new(config).map_err(HostError::Engine)?;
         let mut linker = Linker::new(&engine);
-        let slots = SlotRule::default();
         host_calls::link(&mut linker, Arc::clone(&slots)).map_err(HostError::Engine)?;
         Ok(PluginEngine {
             engine,
@@ -171,6 +181,7 @@ impl PluginEngine {
             slots,
             log_lines_per_second: MAX_LOG_LINES_PER_SECOND,
             recent_lines: Arc::default(),
+            method_counts: Arc::default(),
         })
     }
 
@@ -307,8 +318,8 @@ fn code(config: &mut Config) -> wasmtime::Result<()> {
     // Inlining would make frames exceed their per-function estimates.
     config.compiler_inlining(Inlining::No);
     config.parallel_compilation(true);
-    // Nobody reads a plugin's native frames: no unwind tables to register, no backtraces to walk at
-    // each failed command. Its own panic text comes through `abort`.
+    // No unwind tables to register, and no stack to walk at each failed command: a tracer does that in a
+    // rerun, by the frame pointers. A plugin's own panic text comes through `abort`.
     config.native_unwind_info(false);
     config.wasm_backtrace_max_frames(None);
     config.wasm_backtrace_details(WasmBacktraceDetails::Disable);

@@ -1,14 +1,17 @@
 //! A plugin instance: creating it, running a batch in it, and classifying its failures.
 
+mod watching;
+
 use wasmtime::{Global, Store, Trap, TypedFunc, Val};
 
 use super::abi;
 use super::accounting::Accounting;
+use super::backtrace::Stack;
 use super::error::{FailureKind, HostError, PluginFailure, Stop};
 use super::fuel;
 use super::image::Image;
 use super::limits::{INITIALISER_FUEL, Limits, MAX_MESSAGE_BYTES};
-use super::module::PluginModule;
+use super::module::{PluginModule, Watcher};
 use super::origin::Origin;
 use super::reset::Reset;
 use super::stack;
@@ -48,6 +51,7 @@ pub(super) struct Instance {
     migrate: Option<TypedFunc<(), ()>>,
     /// The remaining stack budget for recursion.
     stack_left: Global,
+    watcher: Option<Watcher>,
 }
 
 impl Instance {
@@ -110,6 +114,7 @@ impl Instance {
             query,
             migrate,
             stack_left,
+            watcher: module.watcher(),
         })
     }
 
@@ -173,10 +178,15 @@ impl Instance {
     /// If the node failed. The job's open command is then left as it is.
     pub(super) fn visit(&mut self, job: &mut Job) -> Result<Visit, HostError> {
         self.is_used = true;
+        let before = (job.results.len(), job.fuel);
         self.swap_job(job);
         let outcome = self.enter();
+        let stack = outcome.as_ref().err().map(Stack::at);
         let visit = self.settle(outcome);
         self.swap_job(job);
+        if let (Some(_), Ok(visit)) = (&self.watcher, &visit) {
+            self.report(job, before, visit, stack);
+        }
         visit
     }
 
@@ -189,6 +199,10 @@ impl Instance {
         state.phase = Phase::Idle;
         state.random_blocks = 0;
         let (entry, fuel) = (state.job.entry, state.fuel_per_command);
+        if let Some(Watcher::Tracer(probe)) = &self.watcher {
+            // The call gets this when it is pulled. The work before that keeps the usual limit.
+            state.fuel_per_command = probe.stop_at().map_or(fuel, |stop_at| stop_at.min(fuel));
+        }
         self.store.set_fuel(fuel)?;
         let validator;
         let export = match (entry, &self.migrate) {

@@ -64,6 +64,7 @@
 mod abi;
 mod accounting;
 mod artifact;
+mod backtrace;
 mod call_graph;
 mod check;
 mod declared;
@@ -81,11 +82,13 @@ mod idle;
 mod image;
 mod instance;
 mod instrument;
+mod invocation;
 mod limits;
 mod linked;
 mod log;
 mod manifest;
 mod memory;
+mod methods;
 mod module;
 mod origin;
 mod outgoing;
@@ -95,6 +98,7 @@ mod prepared;
 mod protection;
 mod read_cost;
 mod recent;
+mod recording;
 mod reset;
 mod residents;
 mod run_ends;
@@ -107,6 +111,7 @@ mod startup;
 mod state;
 mod storage;
 mod subject;
+mod tap;
 #[cfg(test)]
 mod tests;
 mod trap_clock;
@@ -116,6 +121,7 @@ mod wasi;
 
 pub use accounting::Accounting;
 pub use artifact::ArtifactError;
+pub use backtrace::{Backtrace, Frame, Trace, Tracer};
 pub use check::{
     MAX_MODULE_BYTES, ModuleInfo, check as check_module, check_wanted, interface_faults,
 };
@@ -124,8 +130,11 @@ pub use engine::PluginEngine;
 pub use environment::Environment;
 pub use error::{FailureKind, HostError, ModuleError, PluginFailure, PluginResult, StorageError};
 pub use events::{Event, Events};
-pub use executor::{BatchOutcome, Executor, QueryOutcome, QueryResult, Reuse, SingleOutcome};
+pub use executor::{
+    BatchOutcome, Executor, QueryOutcome, QueryResult, Reuse, SingleOutcome, Tapped,
+};
 pub use idle::idle_module;
+pub use invocation::{Invocation, InvocationKind};
 pub use limits::{
     Limits, MAX_EMITTED_BYTES, MAX_ENTRY_COST, MAX_LOG_LINES_PER_SECOND, MAX_MESSAGE_BYTES,
     MAX_OUTPUT_BYTES, MAX_RESPONSE_BYTES, MAX_WRITES, MAX_WRITTEN_BYTES, WRITE_OVERHEAD_BYTES,
@@ -133,11 +142,13 @@ pub use limits::{
 pub use log::without_log;
 pub use manifest::{Manifest, is_plugin_name};
 pub use memory::{MemoryStorage, Sealed, SendGate, Writes};
+pub use methods::{MethodCounts, MethodUse};
 pub use module::{ModuleHash, PluginModule, instrumentation_fault, reuses_instances};
 pub use outgoing::Outgoing;
 pub use preload::Preloaded;
 pub use prepared::Prepared;
 pub use recent::{LogLine, RecentLines};
+pub use recording::{Rerun, ending_of};
 #[doc(hidden)]
 pub use residents::{Residents, WORKFLOW_CACHE_BYTES};
 pub use run_ends::RunEnd;
@@ -153,5 +164,6 @@ pub use storage::{PluginStorage, RowFn, ScanId, ScanRange};
 pub use subject::LogSubject;
 #[doc(hidden)]
 pub use subject::{split_call, without_visitor};
+pub use tap::{Tap, TappedCall};
 #[doc(hidden)]
 pub use turn::{Resident, TURN_FUEL_FACTOR, Taken, Turn};

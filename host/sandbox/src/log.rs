@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use raft_kv_common::bounds::Bound;
 
+use super::backtrace::Backtrace;
 use super::error::{FailureKind, PluginFailure};
 use super::limits::MAX_LOG_LINE_BYTES;
 use super::module::PluginModule;
@@ -13,11 +14,7 @@ use super::recent::{LogLine, RecentLines};
 use super::sections::{custom_section, has_named_timers};
 use super::state::{Call, Entry, Job};
 use super::subject::{LogSubject, split_call, without_visitor};
-
-/// The SDK's codes for an object's internal error, and for data that it cannot read or write.
-const FAULT_CODES: [u32; 3] = [1_000_500, 1_000_002, 1_000_005];
-/// Its code for a full outbox, for which a timer only waits.
-const NO_ROOM_CODE: u32 = 1_000_429;
+use super::tap::is_fault;
 
 thread_local! {
     static IS_MUTED: Cell<bool> = const { Cell::new(false) };
@@ -37,7 +34,29 @@ pub fn without_log<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
+/// Whether this thread is within [`without_log`].
+pub(super) fn is_muted() -> bool {
+    IS_MUTED.get()
+}
+
 impl PluginModule {
+    /// Logs the backtrace of a call as if it had come with the line of its failure. Nothing is logged if that
+    /// line is gone or was dropped, so the limit on lines holds for backtraces too.
+    pub fn log_backtrace(&self, call: &Call, failure: &PluginFailure, backtrace: &Backtrace) {
+        let (log, fault) = (self.log(), fault_line(failure, Some(call)));
+        let is_its_line = |line: &LogLine| {
+            (line.keyspace, line.slot) == (call.environment.keyspace, call.relative_slot())
+                && line.place.is_none_or(|place| place == (call.index, call.position))
+                && (&line.plugin, &line.text) == (&log.plugin, &fault)
+        };
+        if let Some(mut text) = backtrace.log_line()
+            && let Some((line, subject)) = log.recent.last_failure(is_its_line)
+        {
+            text.truncate(text.floor_char_boundary(MAX_LOG_LINE_BYTES));
+            log.emit(Written::OfCall(LogLine { text, ..line }, Box::new(subject)));
+        }
+    }
+
     /// Writes the lines that `work` has this module log only if its result `is_news`.
     #[doc(hidden)]
     pub fn log_if<T>(&self, work: impl FnOnce() -> T, is_news: impl FnOnce(&T) -> bool) -> T {
@@ -184,7 +203,7 @@ impl PluginLog {
     /// Warns of an object's error if it is the plugin's fault, or a timer's, which has no caller to tell.
     pub(super) fn refusal(&self, failure: &PluginFailure, job: &Job, call: &Call) {
         let is_of_timer = call.is_wake && job.stored_call().is_some();
-        if FAULT_CODES.contains(&failure.code) || (is_of_timer && failure.code != NO_ROOM_CODE) {
+        if is_fault(failure, is_of_timer) {
             self.fault(failure, Some((job, call)));
         }
     }
@@ -199,18 +218,7 @@ impl PluginLog {
     /// Warns of a panic, a trap or an exceeded limit, as one of the plugin's lines.
     #[cold]
     pub(super) fn fault(&self, failure: &PluginFailure, call: Option<(&Job, &Call)>) {
-        let key = call.and_then(|(_, call)| {
-            call.key.as_deref().filter(|key| !call.is_wake && !key.is_empty())
-        });
-        let key = key.map(|key| format!(" (key \"{}\")", key[..key.len().min(64)].escape_ascii()));
-        let line = match failure.kind {
-            FailureKind::Failed => format!("a call of the plugin failed: {}", failure.message),
-            _ => format!("a call of the plugin failed: {failure}"),
-        };
-        // The panic of an object's method names its key.
-        let line =
-            line + &key.filter(|_| !failure.message.starts_with("key \"")).unwrap_or_default();
-        self.record(1, call, &line[..line.floor_char_boundary(MAX_LOG_LINE_BYTES)], true);
+        self.record(1, call, &fault_line(failure, call.map(|(_, call)| call)), true);
     }
 
     /// Counts a line, and returns its 1-based number within the current second.
@@ -224,6 +232,20 @@ impl PluginLog {
         *count = count.saturating_add(1);
         *count
     }
+}
+
+fn fault_line(failure: &PluginFailure, call: Option<&Call>) -> String {
+    let key =
+        call.and_then(|call| call.key.as_deref().filter(|key| !call.is_wake && !key.is_empty()));
+    let key = key.map(|key| format!(" (key \"{}\")", key[..key.len().min(64)].escape_ascii()));
+    let mut line = match failure.kind {
+        FailureKind::Failed => format!("a call of the plugin failed: {}", failure.message),
+        _ => format!("a call of the plugin failed: {failure}"),
+    };
+    // The panic of an object's method names its key.
+    line.extend(key.filter(|_| !failure.message.starts_with("key \"")));
+    line.truncate(line.floor_char_boundary(MAX_LOG_LINE_BYTES));
+    line
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use sha2::{Digest, Sha256};
 
+use super::backtrace::Probe;
 use super::check::{self, ModuleInfo};
 use super::declared::Declared;
 use super::engine::{FEATURES, PluginEngine};
@@ -13,9 +14,10 @@ use super::instrument::instrument;
 use super::linked::Linked;
 use super::log::PluginLog;
 use super::manifest::Manifest;
+use super::methods::MethodMeter;
 use super::origin::Origin;
 use super::prepared::Prepared;
-use super::sections::has_named_timers;
+use super::sections::{custom_section, has_named_timers};
 use super::stand_in::StandIn;
 use super::validate::{Halt, validate};
 
@@ -74,6 +76,17 @@ struct Inner {
     sends: bool,
     origin: OnceLock<Origin>,
     stand_in: OnceLock<StandIn>,
+    /// Its `name` section, or nothing.
+    names: Arc<[u8]>,
+    meter: Option<Arc<MethodMeter>>,
+    /// Only a tracer's copy has one.
+    probe: Option<Arc<Probe>>,
+}
+
+/// The receiver of an instance's accounts of its calls.
+pub(super) enum Watcher {
+    Meter(Arc<MethodMeter>),
+    Tracer(Arc<Probe>),
 }
 
 impl PluginModule {
@@ -121,8 +134,48 @@ impl PluginModule {
             sends,
             origin,
             stand_in,
+            names: custom_section(bytes, "name").unwrap_or_default().into(),
+            meter: MethodMeter::of(bytes, &engine.method_counts).map(Arc::new),
+            probe: None,
         };
         PluginModule { inner: Arc::new(inner) }
+    }
+
+    /// A copy for a tracer's engine, whose instances report to `probe`.
+    pub(super) fn traced(
+        &self,
+        engine: &PluginEngine,
+        probe: Arc<Probe>,
+    ) -> Result<PluginModule, HostError> {
+        let own = &*self.inner;
+        let inner = Inner {
+            info: own.info.clone(),
+            label: Arc::clone(&own.label),
+            log: Arc::clone(&own.log),
+            linked: own.linked.copy_to(engine)?,
+            origin: OnceLock::new(),
+            stand_in: OnceLock::new(),
+            names: Arc::clone(&own.names),
+            meter: own.meter.clone(),
+            probe: Some(probe),
+            ..*own
+        };
+        Ok(PluginModule { inner: Arc::new(inner) })
+    }
+
+    pub(super) fn names(&self) -> &[u8] {
+        &self.inner.names
+    }
+
+    pub(super) fn watcher(&self) -> Option<Watcher> {
+        // A reused instance runs many calls in one visit, and does not tell them apart.
+        let meter = || self.inner.meter.clone().filter(|_| !self.reuses_instances());
+        self.inner.probe.clone().map(Watcher::Tracer).or_else(|| meter().map(Watcher::Meter))
+    }
+
+    /// Whether its interface declares this method or workflow. That of an added type is `Type.name`.
+    pub fn has_method(&self, name: &str) -> bool {
+        self.inner.meter.as_ref().is_some_and(|meter| meter.declares(name))
     }
 
     /// The module's name.

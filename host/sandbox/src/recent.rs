@@ -71,21 +71,28 @@ struct Kept {
 }
 
 impl RecentLines {
-    /// Keeps a line, and gives it its sequence number.
+    /// Keeps a line, and gives it its sequence number. A query's new line also gets the time.
     pub(super) fn push(&self, mut line: LogLine, subject: LogSubject) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let Kept { old_failures, latest } = &mut *kept;
         let last = latest.lines.back();
-        line.sequence = last.map_or(now.as_micros() as u64, |(last, _)| last.sequence + 1);
-        if line.place.is_none() {
+        if line.place.is_none() && line.sequence == 0 {
             line.time_ms = now.as_millis() as u64;
         }
+        line.sequence = last.map_or(now.as_micros() as u64, |(last, _)| last.sequence + 1);
         latest.push((line, subject), KEPT_BYTES, |old| {
             if old.1.is_failure {
                 old_failures.push(old, OLD_FAILURE_BYTES, drop);
             }
         });
+    }
+
+    /// The latest of the wanted lines that report failures.
+    pub(super) fn last_failure(&self, is_wanted: impl Fn(&LogLine) -> bool) -> Option<Line> {
+        let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = kept.old_failures.lines.iter().chain(&kept.latest.lines);
+        all.rfind(|(line, subject)| subject.is_failure && is_wanted(line)).cloned()
     }
 
     /// A keyspace's lines after a sequence number, oldest first.

@@ -1,5 +1,6 @@
 //! Plugins written by hand, mostly hostile ones, against a storage in memory.
 
+mod backtraces;
 mod batching;
 mod behaviour;
 mod costs;

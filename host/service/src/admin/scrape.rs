@@ -119,6 +119,9 @@ impl Scraper {
 
     fn keyspace_figures(&self, table: &RoutingTable) -> Vec<KeyspaceFigures> {
         let mut backlogs = self.backlogs.own_backlogs();
+        let methods = self.machine.plugins().method_counts();
+        let ids = BTreeSet::from_iter(table.keyspaces().map(|space| space.keyspace.id.0));
+        methods.retain(|keyspace| ids.contains(&keyspace));
         let figures = table.keyspaces().map(|space| {
             let figures = KeyspaceFigures {
                 name: Arc::clone(&space.name),
@@ -126,6 +129,7 @@ impl Scraper {
                 max_bytes: space.quota.max_bytes,
                 is_full: space.is_full,
                 backlog: backlogs.remove(&space.keyspace.id).unwrap_or_default(),
+                methods: methods.of(space.keyspace.id.0),
                 ..KeyspaceFigures::default()
             };
             (space.keyspace.id, figures)

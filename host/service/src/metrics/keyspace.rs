@@ -1,4 +1,5 @@
-//! The metrics of keyspaces: fourteen lines for each, and one for each shard outside `default`.
+//! The metrics of keyspaces: fourteen lines for each, one for each shard outside `default`, and three for each
+//! method that has a label.
 
 use std::sync::{
     Arc,
@@ -6,6 +7,7 @@ use std::sync::{
 };
 
 use raft_kv_proto::{keyspace::DEFAULT_KEYSPACE, v1::KeyspaceBacklog};
+use raft_kv_sandbox::MethodUse;
 
 use super::page::Page;
 
@@ -36,6 +38,8 @@ pub struct KeyspaceFigures {
     /// Their locked slots.
     pub(crate) locks: u64,
     pub(crate) oldest_lock_ms: u64,
+    /// The use of its objects' methods on this node, by label.
+    pub(crate) methods: Vec<(String, MethodUse)>,
 }
 
 pub(super) fn write(page: &mut Page, keyspaces: &[KeyspaceFigures]) {
@@ -93,4 +97,22 @@ pub(super) fn write(page: &mut Page, keyspaces: &[KeyspaceFigures]) {
             family.sample(&[("keyspace", &one.name), ("shard", shard)], 1);
         }
     }
+    write_methods(page, keyspaces);
+}
+
+fn write_methods(page: &mut Page, keyspaces: &[KeyspaceFigures]) {
+    let mut counter = |name, help, value: fn(&MethodUse) -> u64| {
+        let mut family = page.counter(name, help);
+        for one in keyspaces {
+            for (method, used) in &one.methods {
+                family.sample(&[("keyspace", &one.name), ("method", method)], value(used));
+            }
+        }
+    };
+    let help = "Calls of an object's method that ran on this node";
+    counter("raftkv_method_calls_total", help, |used| used.calls);
+    let help =
+        "Calls of a method that trapped, panicked, exceeded a limit or could not read their data";
+    counter("raftkv_method_faults_total", help, |used| used.faults);
+    counter("raftkv_method_fuel_total", "Fuel used by a method on this node", |used| used.fuel);
 }
