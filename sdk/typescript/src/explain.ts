@@ -6,16 +6,20 @@ import { remedyForError } from "./remedies.js";
 
 const MAX_CALLERS = 5;
 
+/** The file of a place in the bundle, and the line in it: 0 in a package. This library has no file. */
+export function sourceAt({ files, marks }: Lines, line: number, column: number): [string | undefined, number] {
+  const [, , place = -1, sourceLine = 0] =
+    marks.findLast((mark) => mark[0] < line || (mark[0] === line && mark[1] <= column)) ?? [];
+  return [files[place], sourceLine];
+}
+
 /** The places of a stack trace in the author's files, or else in packages, from the innermost on. */
 export function places(stack: string): string[] {
-  const { files, marks } = JSON.parse(host.lines) as Lines;
+  const lines = JSON.parse(host.lines) as Lines;
   const own = new Set<string>();
   const packages = new Set<string>();
   for (const frame of stack.matchAll(/plugin\.js:(\d+):(\d+)/g)) {
-    const [line, column] = [Number(frame[1]), Number(frame[2])];
-    const [, , place = -1, sourceLine] =
-      marks.findLast((mark) => mark[0] < line || (mark[0] === line && mark[1] <= column)) ?? [];
-    const file = files[place];
+    const [file, sourceLine] = sourceAt(lines, Number(frame[1]), Number(frame[2]));
     if (file !== undefined) (sourceLine ? own : packages).add(sourceLine ? `${file}:${String(sourceLine)}` : file);
   }
   return [...(own.size > 0 ? own : packages)];

@@ -4,6 +4,7 @@
  */
 
 import { explain } from "./explain.js";
+import { frames } from "./frames.js";
 import { warn } from "./globals/console.js";
 import "./globals/encoding.js";
 import { DOMException, natives } from "./globals/natives.js";
@@ -44,4 +45,5 @@ for (const [name, remedy] of Object.entries(REFUSED_GLOBALS)) {
 Reflect.set(Error, "stackTraceLimit", TRACED_FRAMES);
 Math.random = host.random.bind(host);
 host.explain = explain;
+host.frames = frames;
 Reflect.deleteProperty(globalThis, "__raftkv");

@@ -82,6 +82,7 @@ interface Host {
 /** The engine calls these. */
 interface Hooks {
   explain: (thrown: unknown) => string;
+  frames: (thrown: unknown) => string;
   validateConfig: (config: string) => string | undefined;
   /** Its answer is `End` in `workflows/replay.ts`. */
   replay: (type: number, workflow: number, values: string) => string[];

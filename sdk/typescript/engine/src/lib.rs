@@ -90,6 +90,13 @@ mod exports {
         batch::migrate_layout(&Scripted::layout());
     }
 
+    // SAFETY: the ABI reserves this name for this function.
+    #[unsafe(no_mangle)]
+    extern "C" fn raftkv_frames() -> u64 {
+        let report = crate::script::frames().leak();
+        ((report.as_ptr() as u64) << 32) | report.len() as u64
+    }
+
     raft_kv_sdk::validate_config!(|config| {
         let config = String::from_utf8_lossy(config).into_owned();
         crate::script::hook::<Option<String>>("validateConfig", (config,)).map_or(Ok(()), Err)

@@ -8,7 +8,9 @@ use rquickjs::context::intrinsic::{
     Date, Json, MapSet, Promise, Proxy, RegExp, RegExpCompiler, TypedArrays, WeakRef,
 };
 use rquickjs::function::IntoArgs;
-use rquickjs::{CaughtError, Ctx, FromJs, Function, Module, Object, Runtime, Value, WriteOptions, qjs};
+use rquickjs::{
+    CaughtError, Ctx, FromJs, Function, Module, Object, Runtime, Value, WriteOptions, qjs,
+};
 
 use crate::globals::zones;
 use crate::host::{self, Phase};
@@ -138,7 +140,7 @@ fn start() -> rquickjs::Result<(Runtime, Object<'static>)> {
     // SAFETY: the context is never dropped, and a module has one thread. Its lock is not taken, since a
     // gradual step enters it again from within a method.
     let ctx: Ctx<'static> = unsafe {
-        rquickjs::qjs::JS_AddIntrinsicAToB(context.as_raw().as_ptr());
+        qjs::JS_AddIntrinsicAToB(context.as_raw().as_ptr());
         Ctx::from_raw(context.as_raw())
     };
     mem::forget(context);
