@@ -63,6 +63,7 @@ mod plugins;
 mod query;
 mod query_storage;
 mod replicas;
+mod reruns;
 mod restore;
 mod sessions;
 mod shipped;
@@ -131,6 +132,11 @@ pub use query_storage::MAX_SCAN_TIME;
 pub use raft_kv_topology::{Refusal, ShardChange};
 pub use replicas::ReplicaChanges;
 use replicas::Replicas;
+use reruns::Reruns;
+pub use reruns::{
+    Candidate, KeptCall, KeptFor, MAX_KEYSPACE_LEASES, MAX_LEASES, MethodCounts, NotCompared,
+    SAMPLING_LEASE, SamplingError, SamplingLease, SamplingPurpose, SamplingReport,
+};
 use sessions::Sessions;
 pub use sessions::{
     MAX_KEPT_BYTES, MAX_OUTCOMES,
@@ -362,8 +368,9 @@ pub struct Machine {
     helpers: InlineReaders,
     /// The cores that there are extra executors for: all, or none.
     extra_cores: usize,
-    /// For queries that take long, on threads of their own.
-    long_readers: ExecutorPool,
+    /// For queries that take long, on threads of their own, and for reruns.
+    long_readers: Arc<ExecutorPool>,
+    reruns: Reruns,
     residents: raft_kv_sandbox::Residents,
     /// Time in scans after which such a query may open no further one.
     scan_time: Duration,
@@ -413,7 +420,11 @@ impl Machine {
                 "busy keyspaces do not use spare cores, for lack of address space (ulimit -v)"
             );
         }
+        let long_readers =
+            Arc::new(if has_reserve { long_readers.with_reserve() } else { long_readers });
+        let reruns = Reruns::start(plugins.engine(), &long_readers, &replicas);
         let machine = Machine {
+            reruns: reruns.map_err(OpenError::Thread)?,
             snapshots: snapshots.map_err(OpenError::Thread)?,
             sizes: Sizes::start(&storage, &replicas).map_err(OpenError::Thread)?,
             replicas,
@@ -433,7 +444,7 @@ impl Machine {
             inline_readers: InlineReaders::new(plugins.engine().clone(), threads.servers),
             helpers: InlineReaders::new(plugins.engine().clone(), extra_cores),
             extra_cores,
-            long_readers: if has_reserve { long_readers.with_reserve() } else { long_readers },
+            long_readers,
             residents: raft_kv_sandbox::Residents::new(plugins.engine()),
             scan_time: MAX_SCAN_TIME,
             plugins,

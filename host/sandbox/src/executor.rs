@@ -4,6 +4,7 @@
 
 mod config;
 mod first_turn;
+mod tapped;
 
 use std::mem;
 use std::sync::Arc;
@@ -22,9 +23,11 @@ use super::origin::{Origin, reset_effort};
 use super::run_ends::RunEnd;
 use super::state::{Call, Entry, Job};
 use super::storage::PluginStorage;
+use super::tap::{Tap, TappedCall};
 use super::trap_clock::TrapClock;
 
-pub(super) use first_turn::{FirstTurn, Starter};
+pub(super) use first_turn::{FirstTurn, Starter, first_turn_seed};
+pub use tapped::Tapped;
 
 /// Linear memory that kept instances may hold together between batches.
 pub(super) const MAX_KEPT_BYTES: usize = 32 << 20;
@@ -139,28 +142,8 @@ impl Executor {
         calls: Vec<Call>,
         storage: Box<dyn PluginStorage>,
     ) -> Result<BatchOutcome, HostError> {
-        self.apply_traced(module, limits, (calls, Vec::new()), storage).map(|(outcome, _)| outcome)
-    }
-
-    /// The same with the trace contexts of some calls, by rising position, for the messages that they send. Also
-    /// gives the last entry's part of [`MAX_ENTRY_COST`](super::MAX_ENTRY_COST).
-    ///
-    /// # Errors
-    /// If this node failed.
-    #[doc(hidden)]
-    pub fn apply_traced(
-        &mut self,
-        module: &PluginModule,
-        limits: &Limits,
-        (calls, traces): (Vec<Call>, Vec<(usize, Bytes)>),
-        storage: Box<dyn PluginStorage>,
-    ) -> Result<(BatchOutcome, u64), HostError> {
-        let mut job = Job::new(Entry::Apply, calls, storage);
-        job.traces = traces;
-        if module.info().emits {
-            job.expect_events();
-        }
-        self.run_costed(module, limits, job)
+        let ran = self.untapped().apply_traced(module, limits, (calls, Vec::new()), storage);
+        ran.map(|(outcome, _)| outcome)
     }
 
     /// Runs a message's handler or a callback. `origin` has the bytes of that import, and the hops of the
@@ -176,26 +159,7 @@ impl Executor {
         origin: (Bytes, u32),
         storage: Box<dyn PluginStorage>,
     ) -> Result<(BatchOutcome, u64), HostError> {
-        self.apply_mail_for(module, limits, call, (origin, Default::default()), storage)
-    }
-
-    /// The same with the cause of what it sends without one, the token of a workflow's step, and its trace context.
-    ///
-    /// # Errors
-    /// If this node failed.
-    #[doc(hidden)]
-    pub fn apply_mail_for(
-        &mut self,
-        module: &PluginModule,
-        limits: &Limits,
-        call: Call,
-        (origin, [cause, token, trace]): ((Bytes, u32), [Bytes; 3]),
-        storage: Box<dyn PluginStorage>,
-    ) -> Result<(BatchOutcome, u64), HostError> {
-        let mut job = Job::new(Entry::Apply, vec![call], storage);
-        (job.origin, job.cause, job.token) = (Some(origin), cause, token);
-        job.traces.extend((!trace.is_empty()).then_some((0, trace)));
-        self.run_costed(module, limits, job)
+        self.untapped().apply_mail_for(module, limits, call, (origin, Default::default()), storage)
     }
 
     /// Runs one command, and also gives its part of [`MAX_ENTRY_COST`](super::MAX_ENTRY_COST).
@@ -209,36 +173,7 @@ impl Executor {
         call: Call,
         storage: Box<dyn PluginStorage>,
     ) -> Result<(BatchOutcome, u64), HostError> {
-        self.run_costed(module, limits, Job::new(Entry::Apply, vec![call], storage))
-    }
-
-    /// The same for a query on whose result replicas must agree. `is_audited` says that the module is known, by
-    /// its hash, to answer queries without regard to earlier calls.
-    ///
-    /// # Errors
-    /// If this node failed.
-    pub fn query_replicated(
-        &mut self,
-        (module, is_audited): (&PluginModule, bool),
-        limits: &Limits,
-        call: Call,
-        storage: Box<dyn PluginStorage>,
-    ) -> Result<(BatchOutcome, u64), HostError> {
-        // Other queries never share an instance with commands, so a module may well keep a cache for them.
-        let fresh_instances = limits.fresh_instances || (module.reuses_instances() && !is_audited);
-        let job = Job::new(Entry::Query, vec![call], storage);
-        self.run_costed(module, &Limits { fresh_instances, ..*limits }, job)
-    }
-
-    fn run_costed(
-        &mut self,
-        module: &PluginModule,
-        limits: &Limits,
-        mut job: Job,
-    ) -> Result<(BatchOutcome, u64), HostError> {
-        self.run(module, &mut Budget::full(limits), &mut job)?;
-        let cost = job.entry_cost;
-        Ok((self.outcome_of(module, job), cost))
+        self.untapped().run_costed(module, limits, Job::new(Entry::Apply, vec![call], storage))
     }
 
     #[inline]
@@ -272,15 +207,7 @@ impl Executor {
         calls: Vec<Call>,
         storage: Box<dyn PluginStorage>,
     ) -> Result<QueryOutcome, HostError> {
-        let mut job = Job::new(Entry::Query, calls, storage);
-        let mut budget = Budget::inline(limits, inline_fuel);
-        self.run(module, &mut budget, &mut job)?;
-        let mut results: Vec<_> = job.results.into_iter().map(QueryResult::Done).collect();
-        if let Some(position) = budget.exceeded {
-            results[position] = QueryResult::OverBudget;
-        }
-        let Job { output_bytes, asked_context, storage, .. } = job;
-        Ok(QueryOutcome { results, output_bytes, asked_context, storage })
+        self.untapped().query(module, limits, inline_fuel, calls, storage)
     }
 
     /// [`query`](Self::query) for a single call. It allocates nothing but the response.
@@ -295,20 +222,7 @@ impl Executor {
         call: Call,
         storage: Box<dyn PluginStorage>,
     ) -> Result<SingleOutcome, HostError> {
-        let (mut calls, results) = mem::take(&mut self.spare);
-        calls.push(call);
-        let mut job = Job::with_results(Entry::Query, calls, results, storage);
-        let mut budget = Budget::inline(limits, inline_fuel);
-        self.run(module, &mut budget, &mut job)?;
-        let Job { mut calls, mut results, output_bytes, asked_context, storage, .. } = job;
-        let result = results.pop().expect("a job ends no earlier than with its first call");
-        calls.clear();
-        self.spare = (calls, results);
-        let result = match budget.exceeded {
-            Some(_) => QueryResult::OverBudget,
-            None => QueryResult::Done(result),
-        };
-        Ok(SingleOutcome { result, output_bytes, asked_context, storage })
+        self.untapped().query_one(module, limits, inline_fuel, call, storage)
     }
 
     /// Migrates one slot's state atomically. It runs on a fresh instance, so its fuel use is the
@@ -363,7 +277,7 @@ impl Executor {
     }
 
     /// The failure of an `apply` that cannot even ask for a command within these limits, for lack of
-    /// fuel or of a valid buffer. Every command would fail in that way. None is run here.
+    /// fuel, of memory or of a valid buffer. Every command would fail in that way. None is run here.
     ///
     /// # Errors
     /// If this node failed.
@@ -380,7 +294,8 @@ impl Executor {
             Err(Ended::Host(error)) => return Err(error),
         };
         let Visit::Trapped(failure) = visit else { return Ok(None) };
-        Ok(matches!(failure.kind, FailureKind::OutOfFuel | FailureKind::BadCall).then_some(failure))
+        let causes = [FailureKind::OutOfFuel, FailureKind::MemoryLimit, FailureKind::BadCall];
+        Ok(causes.contains(&failure.kind).then_some(failure))
     }
 
     /// The exports among `apply` and `query` that return without pulling `call`, each on a fresh
@@ -434,6 +349,7 @@ impl Executor {
         module: &PluginModule,
         budget: &mut Budget,
         job: &mut Job,
+        mut tap: Option<&mut dyn Tap>,
     ) -> Result<(), HostError> {
         job.fuel_limit = budget.limits.fuel_per_command;
         if let Some(stand_in) = module.stand_in() {
@@ -446,25 +362,66 @@ impl Executor {
         }
         budget.clock = Some(TrapClock::start());
         let is_fresh = self.reuse == Reuse::Never || budget.limits.fresh_instances;
-        if !is_fresh && module.reuses_instances() {
-            while !job.is_done() {
-                if !self.run_kept(module, budget, job)? {
-                    run_alone(module, budget, job)?;
-                }
+        let start = match !is_fresh && module.reuses_instances() {
+            true => None,
+            false => {
+                let origin = module.origin()?;
+                Some((origin, origin.image(&budget.limits).filter(|_| !is_fresh)))
             }
-            return Ok(());
-        }
-        let origin = module.origin()?;
-        let start = (origin, origin.image(&budget.limits).filter(|_| !is_fresh));
+        };
+        let is_armed = tap.as_mut().is_some_and(|tap| tap.is_armed());
+        // An object's fault may be a refusal, after which a kept instance would go on to the next call.
+        let is_single = is_armed || (tap.is_some() && module.log().has_objects);
         while !job.is_done() {
-            // A module that asks for reuse gets the offer on no replica, whichever instance runs it.
-            let is_offered =
-                job.calls[job.results.len()].may_take_turn && !module.reuses_instances();
-            if !(is_offered && self.run_with_turn(module, start, budget, job)?) {
-                self.run_next(module, start, budget, job)?;
+            let (results_before, events_before) = (job.results.len(), job.events.as_bytes().len());
+            if is_armed && let Some(tap) = &mut tap {
+                tap.before(&TappedCall::next_of(module, job));
+            }
+            match start {
+                Some(start) => self.run_offering_turn(module, start, budget, job)?,
+                None => self.run_reused(module, is_single, budget, job)?,
+            }
+            let has_ended = job.results.len() > results_before && budget.exceeded.is_none();
+            if has_ended && let Some(tap) = &mut tap {
+                let last = TappedCall::last_of(module, job, events_before);
+                if is_armed || last.fault().is_some() {
+                    tap.after(&last);
+                }
             }
         }
         Ok(())
+    }
+
+    /// Runs the next commands on a kept instance, or just one if `is_single`. A command that traps is the last.
+    fn run_reused(
+        &mut self,
+        module: &PluginModule,
+        is_single: bool,
+        budget: &mut Budget,
+        job: &mut Job,
+    ) -> Result<(), HostError> {
+        if is_single {
+            job.offer_one();
+        }
+        let has_run = self.run_kept(module, budget, job)?;
+        job.offer_all();
+        if has_run { Ok(()) } else { run_alone(module, budget, job) }
+    }
+
+    /// Runs the next command on a clean instance, with its run's first turn if it may take one.
+    fn run_offering_turn(
+        &mut self,
+        module: &PluginModule,
+        start: Start<'_>,
+        budget: &mut Budget,
+        job: &mut Job,
+    ) -> Result<(), HostError> {
+        // A module that asks for reuse gets the offer on no replica, whichever instance runs it.
+        let is_offered = job.calls[job.results.len()].may_take_turn && !module.reuses_instances();
+        if is_offered && self.run_with_turn(module, start, budget, job)? {
+            return Ok(());
+        }
+        self.run_next(module, start, budget, job)
     }
 
     /// Runs the next command on a clean instance.

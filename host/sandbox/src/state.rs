@@ -210,8 +210,11 @@ impl Job {
 
     /// The running call's trace context; empty for none.
     pub(super) fn trace(&self) -> Bytes {
-        let found =
-            self.traces.binary_search_by_key(&self.results.len(), |(position, _)| *position);
+        self.trace_at(self.results.len())
+    }
+
+    pub(super) fn trace_at(&self, position: usize) -> Bytes {
+        let found = self.traces.binary_search_by_key(&position, |(position, _)| *position);
         found.map_or_else(|_| Bytes::new(), |place| self.traces[place].1.clone())
     }
 

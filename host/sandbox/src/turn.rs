@@ -11,17 +11,23 @@ use super::engine::Place;
 use super::error::{FailureKind, HostError, PluginFailure, PluginResult};
 use super::executor::Executor;
 use super::instance::{Ended, Instance, Visit};
+use super::invocation::InvocationKind;
 use super::limits::Limits;
 use super::module::{ModuleHash, PluginModule};
 use super::state::{Call, Entry, Job};
 use super::storage::{Detached, PluginStorage};
 use super::subject::LogSubject;
+use super::tap::{Tap, TappedCall};
 
 /// A call of a turn has this many times the fuel of a command.
 pub const TURN_FUEL_FACTOR: u64 = 10;
 /// Twice what the longest run needs. It ends a module that never decides.
 const MAX_CALLS: usize = 200_000;
+/// A rerun gives up a turn after this much fuel: a few seconds' worth.
+const MAX_REPLAY_FUEL: u64 = 4_000_000_000;
 const MARK: &[u8] = b"$turn ";
+/// A turn's first request begins with this, and goes on with its nonce.
+const FIRST_REQUEST: &[u8] = b"$turn n";
 /// The SDK's codes for a query that it does not know.
 const UNKNOWN_QUERY: [u32; 2] = [1_000_400, 1_000_404];
 
@@ -63,6 +69,22 @@ pub enum Taken {
     Unknown,
 }
 
+/// The nonce of a turn's first request, and the bytes that name its run.
+fn split_request(request: &[u8]) -> Option<(u64, &[u8])> {
+    let (nonce, run) = request.strip_prefix(FIRST_REQUEST)?.split_first_chunk()?;
+    Some((u64::from_be_bytes(*nonce), run))
+}
+
+/// Whether a query is the first request of a turn.
+pub(super) fn is_request(query: &[u8]) -> bool {
+    split_request(query).is_some()
+}
+
+/// Whether a call's result asks for another call.
+pub(super) fn goes_on(result: &PluginResult) -> bool {
+    result.as_ref().is_ok_and(|response| matches!(response.strip_prefix(MARK), Some([b'm'])))
+}
+
 /// A turn under way.
 pub struct Turn<'m> {
     module: &'m PluginModule,
@@ -77,6 +99,7 @@ pub struct Turn<'m> {
     storage: Box<dyn PluginStorage>,
     resident: Option<Resident>,
     is_replay: bool,
+    failure: Option<PluginFailure>,
 }
 
 impl<'m> Turn<'m> {
@@ -101,7 +124,19 @@ impl<'m> Turn<'m> {
             storage,
             resident,
             is_replay,
+            failure: None,
         }
+    }
+
+    /// The turn that begins with the request in `call`.
+    pub(super) fn of_request(
+        plugin: (&'m PluginModule, Limits),
+        call: Call,
+        storage: Box<dyn PluginStorage>,
+    ) -> Self {
+        let (nonce, run) = split_request(&call.payload).unwrap_or_default();
+        let payload = Bytes::copy_from_slice(run);
+        Turn::new(plugin, Call { payload, ..call }, nonce, storage)
     }
 
     /// Names its log lines after the letter's sending key, key and token.
@@ -140,6 +175,37 @@ impl<'m> Turn<'m> {
         self.go_on(&|| places.take().map(Some), executor, until)
     }
 
+    /// Shows the turn, which must be over, to a tap. A turn only reads, so its storage is still as it was.
+    pub fn show_to(&mut self, tap: &mut dyn Tap) {
+        let is_armed = tap.is_armed();
+        if !is_armed && self.failure.is_none() {
+            return;
+        }
+        self.mode = b'n';
+        let storage = std::mem::replace(&mut self.storage, Box::new(Detached));
+        let job = self.job(storage);
+        let (kind, fault) = (InvocationKind::Turn, self.failure.as_ref());
+        let call = TappedCall { kind, fault, ..TappedCall::next_of(self.module, &job) };
+        if is_armed {
+            tap.before(&call);
+        }
+        tap.after(&call);
+        self.storage = job.storage;
+    }
+
+    /// Takes the turn in the executor's own place for an instance. Gives the result of its last call, and its fuel.
+    pub(super) fn replay(&mut self, _: &mut Executor) -> Result<(PluginResult, u64), HostError> {
+        loop {
+            let result = self.call_once(&|| Ok(None))?;
+            let fuel = self.resident.as_ref().map_or(0, |resident| resident.fuel);
+            if !goes_on(&result) || fuel > MAX_REPLAY_FUEL || self.calls >= MAX_CALLS {
+                self.resident = None;
+                return Ok((result, fuel));
+            }
+            self.read(result);
+        }
+    }
+
     /// Its storage, its instance if that is of further use, and whether it began on a clean one.
     pub fn finish(self) -> (Box<dyn PluginStorage>, Option<Resident>, bool) {
         (self.storage, self.resident, self.is_replay)
@@ -153,11 +219,7 @@ impl<'m> Turn<'m> {
         until: Option<Instant>,
     ) -> Result<Option<Taken>, HostError> {
         while self.calls < MAX_CALLS {
-            let result = match self.ready(place).and_then(|()| self.visit()) {
-                Ok(result) => result,
-                Err(Ended::Plugin(failure)) => Err(failure),
-                Err(Ended::Host(error)) => return Err(error),
-            };
+            let result = self.call_once(place)?;
             if let Some(taken) = self.read(result) {
                 return Ok(Some(taken));
             }
@@ -166,6 +228,17 @@ impl<'m> Turn<'m> {
             }
         }
         Ok(Some(self.fault(PluginFailure::of(FailureKind::BadCall, "its turn has no end"))))
+    }
+
+    fn call_once(
+        &mut self,
+        place: &dyn Fn() -> Result<Option<Place>, HostError>,
+    ) -> Result<PluginResult, HostError> {
+        match self.ready(place).and_then(|()| self.visit()) {
+            Ok(result) => Ok(result),
+            Err(Ended::Plugin(failure)) => Ok(Err(failure)),
+            Err(Ended::Host(error)) => Err(error),
+        }
     }
 
     /// Leaves an instance that is suspended or clean.
@@ -251,6 +324,7 @@ impl<'m> Turn<'m> {
         self.resident = None;
         let job = self.job(Box::new(Detached));
         self.module.log().fault(&failure, Some((&job, &job.calls[0])));
+        self.failure = Some(failure.clone());
         Taken::Fault(match failure.kind {
             FailureKind::Failed => failure.message,
             _ => failure.to_string(),

@@ -51,7 +51,7 @@ pub use key_index::{IndexedKey, KeyWalk};
 pub use keys::{SessionKey, data_key, group_of};
 pub use offline::copy_database;
 pub use options::{LEAST_BLOB_BYTES, StorageOptions};
-pub use overlay::{Overlay, RowChanges, RowSink, ScanBounds, Touched};
+pub use overlay::{Fork, Overlay, RowChanges, RowSink, ScanBounds, Touched};
 pub use raft_kv_common::{
     files::{draft_of, folder_bytes, open_parent, write_durably},
     folders::{SnapshotFolders, fetched, folder_of},

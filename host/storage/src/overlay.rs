@@ -7,6 +7,7 @@
 
 mod changes;
 mod clock;
+mod fork;
 mod gaps;
 mod sealed;
 mod transaction;
@@ -25,13 +26,13 @@ use bytes::Bytes;
 use raft_kv_topology::{Slot, SlotRange, mail};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub use self::changes::RowChanges;
 use self::{
     changes::Measuring,
     clock::ScanClock,
     sealed::{Sealed, SealedScan},
     transaction::Savepoint,
 };
+pub use self::{changes::RowChanges, fork::Fork};
 use super::{
     db::StorageError,
     keys::{self, DATA_PREFIX_LEN, SessionKey},

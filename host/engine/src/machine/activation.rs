@@ -8,6 +8,7 @@ mod carriers;
 mod check;
 mod conversions;
 mod findings;
+mod fork;
 mod letters;
 mod local;
 mod page;
@@ -39,6 +40,7 @@ use super::{
 use plan::{Migration, Plan};
 
 pub use check::Check;
+pub(super) use fork::{ForkSwitch, Migrated};
 pub use local::{LocalPlugin, LocalRefusal, LocalSwitch};
 pub use retreat::Retreat;
 pub use sample::RowSample;

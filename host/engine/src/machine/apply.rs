@@ -29,6 +29,7 @@ use super::{
     locks::LockChanges,
     log_tail::Writer,
     outcomes::Outcomes,
+    reruns::ShardTap,
     restore::apply_rows,
     sessions::BatchRows,
     steps::{Produced, Stepped},
@@ -348,10 +349,11 @@ impl Machine {
         let measured = MeasuredBatch::begin(&shard, &calls, &mut overlay.0);
         let (wakes, started) = (BatchWakes::among(&calls), Instant::now());
         let calls = (calls, mem::take(&mut batch.traces));
+        let mut tap = ShardTap::new(self, &shard);
         let (outcome, _) = self
             .appliers
             .run_for(shard.tenant(), |executor| {
-                executor.apply_traced(module, limits, calls, overlay)
+                executor.tapped(&mut tap).apply_traced(module, limits, calls, overlay)
             })
             .map_err(|error| fail(&error))?;
         let BatchOutcome {

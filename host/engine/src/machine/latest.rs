@@ -16,6 +16,7 @@ use super::{
     Freshness, Machine, Query, QueryError, QueryReply, Shard, ShardPlugin,
     latest_storage::{LatestStorage, Overwritten},
     query::{INLINE_FUEL, call_of, is_incomplete, reply_of},
+    reruns::ShardTap,
 };
 
 /// The reply to a single query.
@@ -64,8 +65,11 @@ impl LatestRead {
         let outcome = machine.inline_readers.run(|reader| {
             let new = || Box::new(LatestStorage::new(Arc::clone(&machine.storage)));
             let storage = reader.storage.take().unwrap_or_else(new);
-            let SingleOutcome { result, output_bytes, asked_context, storage } =
-                reader.executor.query_one(module, limits, Some(INLINE_FUEL), call, storage)?;
+            let mut tap = ShardTap::new(machine, &shard);
+            let SingleOutcome { result, output_bytes, asked_context, storage } = reader
+                .executor
+                .tapped(&mut tap)
+                .query_one(module, limits, Some(INLINE_FUEL), call, storage)?;
             let storage: Box<dyn Any> = storage;
             let mut storage = storage
                 .downcast::<LatestStorage>()

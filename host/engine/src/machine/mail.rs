@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{
     ShardPlugin,
     applying::scheduling_fuel,
-    steps::{AnyError, Steps},
+    steps::{AnyError, CallKind, Steps},
 };
 
 pub use mailbox::{Mailbox, Subscription};
@@ -156,9 +156,10 @@ impl Host for OrderHost<'_, '_> {
         self.steps.overlay().seal();
         let is_repeat = self.was_held && self.is_same_module;
         let terms = ((run.origin, run.hops), [run.cause, run.token, run.trace]);
-        let (result, events) = self.steps.run(false, |executor, overlay| {
+        let kind = if is_repeat || has_second_try { CallKind::Retried } else { CallKind::Command };
+        let (result, events) = self.steps.run(kind, |executor, overlay| {
             let apply = || executor.apply_mail_for(module, limits, call, terms, overlay);
-            match is_repeat || has_second_try {
+            match kind == CallKind::Retried {
                 true => module.log_if(apply, |ran| {
                     ran.as_ref().is_ok_and(|(outcome, _)| outcome.results.iter().all(Result::is_ok))
                 }),

@@ -75,6 +75,8 @@ pub struct PluginStore {
     folder: PathBuf,
     engine: PluginEngine,
     compiler: Compiler,
+    /// The number of slots of the keyspace `default`; 0 if it was not set.
+    default_slots: u32,
     /// Held while a module is added, compiled or removed: one at a time.
     compiling: Mutex<()>,
     loaded: Mutex<Loaded>,
@@ -133,6 +135,7 @@ impl PluginStore {
                 executors.extra,
             )?,
             compiler,
+            default_slots: 0,
             compiling: Mutex::default(),
             loaded: Mutex::default(),
             lacking: AssertUnwindSafe::default(),
@@ -151,13 +154,22 @@ impl PluginStore {
         &self.engine.recent_lines
     }
 
+    /// The use of the methods of all modules.
+    pub fn method_counts(&self) -> &raft_kv_sandbox::MethodCounts {
+        &self.engine.method_counts
+    }
+
     /// Sets the number of slots of the keyspace `default` for `in_slot`: its shards' records say 0.
     #[must_use]
     pub fn with_slots(self, default_slots: u32) -> Self {
         self.engine.set_slot_rule(move |key, slots| {
             raft_kv_topology::slot_of(key, if slots == 0 { default_slots } else { slots }).0
         });
-        self
+        PluginStore { default_slots, ..self }
+    }
+
+    pub(super) fn default_slots(&self) -> u32 {
+        self.default_slots
     }
 
     /// The engine that the store's modules run on.

@@ -24,6 +24,7 @@ use super::{
     Machine, Shard, ShardPlugin, environment_of,
     inline_readers::InlineReaders,
     query_storage::{QueryStorage, ScanTimeOver, ScanTimes},
+    reruns::ShardTap,
     sessions,
     shipped::is_shipped_kv,
 };
@@ -298,7 +299,10 @@ impl ShardReader {
             self.shard.plugin.as_ref().ok_or(no_plugin)?;
         let started = Instant::now();
         let fuel = inline.then_some(INLINE_FUEL);
-        let run = |executor: &mut Executor| executor.query(module, limits, fuel, calls, storage);
+        let mut tap = ShardTap::new(&self.machine, &self.shard).over(&self.view);
+        let run = |executor: &mut Executor| {
+            executor.tapped(&mut tap).query(module, limits, fuel, calls, storage)
+        };
         let outcome = match readers {
             Some(readers) => readers.run(|reader| run(&mut reader.executor)),
             None => self.machine.long_readers.run_for(self.shard.tenant(), run),

@@ -287,6 +287,7 @@ impl Machine {
             self.meta.send_replace(None);
         }
         self.replicas.announce();
+        self.forget_calls_if_gone(shard.record.keyspace.id.0);
         self.storage.write(writes)?;
         self.storage.flush()?;
         Ok(self.wipe_unowned(&shard.record.slots)?)

@@ -8,7 +8,7 @@
 use std::{any::Any, error::Error, mem, slice, time::Instant};
 
 use raft_kv_sandbox::{
-    BatchOutcome, Call, Events, Executor, HostError, MAX_ENTRY_COST, MAX_OUTPUT_BYTES, PluginResult,
+    BatchOutcome, Call, Events, HostError, MAX_ENTRY_COST, MAX_OUTPUT_BYTES, PluginResult, Tapped,
 };
 use raft_kv_storage::{Overlay, Slot};
 use raft_kv_topology::{mail, transaction};
@@ -23,6 +23,7 @@ use super::{
     headroom::MeasuredBatch,
     locks::LockChanges,
     outcomes::fold,
+    reruns::ShardTap,
     sessions::{Admission, answer_again},
     wakes::{BatchWakes, Woken},
 };
@@ -48,6 +49,15 @@ pub(super) enum StepKind {
     Transaction(Box<transaction::Order>),
     Object(Box<ObjectRestore>),
     Command,
+}
+
+/// The kind of a step's call.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum CallKind {
+    Command,
+    /// A command whose failure is known already, or is followed by a second try.
+    Retried,
+    Query,
 }
 
 /// The effects of a batch's calls so far, besides their writes.
@@ -209,7 +219,7 @@ impl Steps<'_> {
         let (call, fuel_before) = (self.next_call(command), self.fuel);
         let measured = MeasuredBatch::begin(shard, slice::from_ref(&call), self.overlay());
         let wakes = BatchWakes::among(slice::from_ref(&call));
-        let (result, events) = self.run(false, |executor, overlay| {
+        let (result, events) = self.run(CallKind::Command, |executor, overlay| {
             executor.apply_traced(module, limits, alone(call, command), overlay)
         })?;
         self.emit(&events);
@@ -227,15 +237,17 @@ impl Steps<'_> {
     /// Runs one call, and charges it to the entry.
     pub(super) fn run(
         &mut self,
-        is_query: bool,
-        job: impl FnOnce(&mut Executor, Box<OverlayStorage>) -> Result<(BatchOutcome, u64), HostError>,
+        kind: CallKind,
+        job: impl FnOnce(Tapped<'_>, Box<OverlayStorage>) -> Result<(BatchOutcome, u64), HostError>,
     ) -> Result<(PluginResult, Events), HostError> {
         let overlay = self.overlay.take().expect("only a running call has it");
         let (meter, started) = (&self.plugin.meter, Instant::now());
+        let mut tap =
+            ShardTap::new(self.machine, self.shard).keeping_faults(kind != CallKind::Retried);
         let (mut outcome, cost) = self
             .machine
             .appliers
-            .run_for(self.shard.tenant(), |executor| job(executor, overlay))?;
+            .run_for(self.shard.tenant(), |executor| job(executor.tapped(&mut tap), overlay))?;
         let storage: Box<dyn Any> = outcome.storage;
         self.overlay = Some(storage.downcast().expect("the executor gives back what it was given"));
         for end in outcome.run_ends {
@@ -246,7 +258,7 @@ impl Steps<'_> {
         self.bytes += outcome.output_bytes;
         self.cost = self.cost.saturating_add(cost);
         self.fuel += outcome.fuel;
-        match is_query {
+        match kind == CallKind::Query {
             true => meter.count_queries(1, started.elapsed()),
             false => meter.count_commands(&outcome.results, outcome.fuel, started.elapsed()),
         }

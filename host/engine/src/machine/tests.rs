@@ -10,6 +10,7 @@ mod mail;
 mod meta_rows;
 mod objects;
 mod refound;
+mod reruns;
 mod shipped;
 mod structural;
 mod tombstones;

@@ -18,7 +18,7 @@ use super::{
     apply::failure_of,
     locks::damaged,
     shipped::is_shipped_kv,
-    steps::{AnyError, Steps},
+    steps::{AnyError, CallKind, Steps},
     tally::PROBE,
 };
 
@@ -144,7 +144,8 @@ impl Host for OrderHost<'_, '_> {
     fn run(&mut self, call: &Call) -> Result<Result<Bytes, CommandFailure>, AnyError> {
         let ShardPlugin { module, limits, tally, .. } = self.steps.plugin;
         let mut next = self.steps.next_call(&call.command);
-        let (result, events) = self.steps.run(call.is_query, |executor, overlay| {
+        let kind = if call.is_query { CallKind::Query } else { CallKind::Command };
+        let (result, events) = self.steps.run(kind, |executor, overlay| {
             if !call.is_query {
                 return executor.apply_traced(module, limits, alone(next, &call.command), overlay);
             }

@@ -11,7 +11,10 @@ use raft_kv_sandbox::{Residents, Taken, Turn};
 use raft_kv_storage::{Overlay, Slot};
 use raft_kv_topology::mail::Letter;
 
-use super::{Machine, OverlayStorage, Query, QueryError, ShardPlugin, ShardReader, query::call_of};
+use super::{
+    Machine, OverlayStorage, Query, QueryError, ShardPlugin, ShardReader, query::call_of,
+    reruns::ShardTap,
+};
 
 /// After this time a turn lets other keyspaces have its executor.
 const SLICE: Duration = Duration::from_millis(10);
@@ -85,6 +88,9 @@ impl ShardReader {
         }
         // A replica that loses slots deletes their files from under its snapshots.
         self.check_present()?;
+        if taken.is_some() {
+            turn.show_to(&mut ShardTap::new(&self.machine, &self.shard));
+        }
         let (_, resident, is_replay) = turn.finish();
         resident
             .filter(|_| taken.is_some())

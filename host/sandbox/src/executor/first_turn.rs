@@ -48,6 +48,11 @@ pub(crate) struct Starter {
     pub(crate) emitted_bytes: usize,
 }
 
+/// The turn's seed. With the command's own, its messages would get the entropy of the method's.
+pub(crate) fn first_turn_seed(command: Seed) -> [u8; 32] {
+    Sha256::new_with_prefix("first turn").chain_update(command.bytes()).finalize().into()
+}
+
 impl Budget {
     fn of_first_turn(&self) -> Budget {
         let fuel = self.limits.fuel_per_command;
@@ -90,10 +95,8 @@ impl Executor {
         Starter { token, response, held_bytes, emitted_bytes }: Starter,
     ) -> Result<bool, HostError> {
         let command = job.calls[job.results.len()].clone();
-        // With the command's seed, its messages would get the entropy of the method's.
-        let seed = Sha256::new_with_prefix("first turn").chain_update(command.seed.bytes());
         let call = Call {
-            seed: Seed::Given(seed.finalize().into()),
+            seed: Seed::Given(first_turn_seed(command.seed)),
             payload: Bytes::new(),
             caller: Some(Bytes::new()),
             may_take_turn: false,

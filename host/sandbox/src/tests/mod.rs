@@ -13,6 +13,7 @@ mod logs;
 mod notices;
 mod recursion;
 mod refusals;
+mod reruns;
 mod resets;
 mod shared_code;
 mod support;

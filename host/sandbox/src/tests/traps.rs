@@ -104,8 +104,10 @@ fn the_time_before_a_trap_counts_as_fuel_but_not_for_the_entry() {
     for module in [clean_module(&dividing), module(&dividing), clean_module(&growing)] {
         let calls = vec![call(""), Call { is_wake: true, ..call("w") }];
         let storage = Box::new(TestStorage::default());
-        let (outcome, cost) =
-            executor().apply_traced(&module, &ample(), (calls, Vec::new()), storage).unwrap();
+        let (outcome, cost) = executor()
+            .untapped()
+            .apply_traced(&module, &ample(), (calls, Vec::new()), storage)
+            .unwrap();
         assert!(outcome.wake_fuel > LEAST_FUEL, "{}", outcome.wake_fuel);
         assert!(outcome.fuel - outcome.trap_fuel < 1_000);
         assert_eq!(cost, AT_THE_CALL);

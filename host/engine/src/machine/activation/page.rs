@@ -19,7 +19,7 @@ use super::{
 const PAGE_ROWS: usize = 1000;
 const PAGE_BYTES: usize = 100 << 10;
 /// Later than any pause of a conversion.
-const LATER_MS: u64 = 3_600_000;
+pub(super) const LATER_MS: u64 = 3_600_000;
 
 pub(super) type Page = BTreeMap<Vec<u8>, Vec<u8>>;
 

@@ -1,0 +1,106 @@
+//! Runs a trial's candidate on a sample, and compares its outcome with the running version's.
+
+use raft_kv_sandbox::{Environment, PluginModule, Rerun};
+use raft_kv_sdk::record::Differences;
+use raft_kv_storage::ShardDescriptor;
+
+use super::{
+    Candidate, KeptCall, NotCompared,
+    record::Draft,
+    sample::{Attempt, Sample},
+    worker::{Finding, Worker},
+};
+use crate::machine::{
+    activation::{ForkSwitch, Migrated},
+    environment_of, limits_of,
+    steps::AnyError,
+};
+
+/// The lines of an example's summary.
+const SUMMARY_LINES: usize = 12;
+
+impl Worker {
+    /// `running` is the rerun that has repeated the sample's real outcome.
+    pub(super) fn compare(
+        &mut self,
+        sample: &Sample,
+        (module, terms): &(PluginModule, Candidate),
+        mut running: Rerun,
+        wants_example: bool,
+    ) -> Result<Finding, AnyError> {
+        let before = &sample.shard.record.shard;
+        let allowance = terms.allowance.unwrap_or(before.allowance);
+        let config = terms.config.as_ref().unwrap_or(&before.config).clone();
+        let after = ShardDescriptor { allowance, config, ..before.clone() };
+        let mut invocation = sample.invocation.clone();
+        let slots = invocation.call.environment.slots;
+        invocation.call.environment = Environment { slots, ..environment_of(&after) };
+        let switch = ForkSwitch { from: (sample.original().module, before), to: (module, &after) };
+        let migrated = match switch.run(&self.executors, &sample.fork, &sample.invocation.call)? {
+            Migrated::Unchanged => None,
+            Migrated::Changed(fork) => Some(fork),
+            Migrated::TooLong => return Ok(Finding::NotCompared(NotCompared::LongMigration)),
+            Migrated::Failed(failure) => {
+                let summary = format!("the candidate's migration of the slot fails: {failure}");
+                return failed_migration(sample, running, summary, wants_example);
+            }
+        };
+        let fork = migrated.as_ref().unwrap_or(&sample.fork);
+        let attempt =
+            Attempt { module, limits: limits_of(allowance), invocation: &invocation, fork };
+        let tried = attempt.run(&self.executors)?;
+        if tried.is_unfinished {
+            return Ok(Finding::NotCompared(NotCompared::LongRun));
+        }
+        let skips_writes = migrated.is_some();
+        running.outcome.has_incomparable_writes = skips_writes;
+        let differences = running.outcome.differences(&tried.outcome);
+        if differences.is_empty() || !wants_example {
+            return Ok(Finding::Compared { differences, skips_writes, example: None });
+        }
+        let mut account = running.outcome.account(&tried.outcome, ["running", "candidate"]);
+        account.truncate(SUMMARY_LINES);
+        let backtrace = match tried.outcome.is_fault() {
+            true => self.backtrace(attempt).lines(),
+            false => Vec::new(),
+        };
+        let mut draft = Draft::of(sample, running);
+        // The author's settings may be the cause of the difference.
+        draft.record.call.config = after.config.to_vec();
+        draft.record.fuel_limit = attempt.limits.fuel_per_command;
+        draft.record.memory_bytes = attempt.limits.memory_bytes as u64;
+        tried.reads.iter().for_each(|(start, end)| draft.record.known.add(start, end));
+        // A replay migrates a whole slot by itself. Of a larger slot it gets the migrated rows.
+        let whole = if skips_writes { draft.with_whole_slot(&sample.fork)? } else { None };
+        if skips_writes {
+            draft.record.plugin.layout = module.info().manifest.layout.unwrap_or(0);
+        }
+        let record = match whole {
+            Some(text) => Ok(text),
+            None => draft.finish(fork)?,
+        };
+        let example =
+            KeptCall { summary: account.join("\n"), backtrace, record, ..sample.listed.clone() };
+        Ok(Finding::Compared { differences, skips_writes, example: Some(Box::new(example)) })
+    }
+}
+
+/// A migration that fails is a fault of the candidate, whatever the running version did.
+fn failed_migration(
+    sample: &Sample,
+    running: Rerun,
+    summary: String,
+    wants_example: bool,
+) -> Result<Finding, AnyError> {
+    let mut example = None;
+    if wants_example {
+        let mut draft = Draft::of(sample, running);
+        draft.record.outcome.has_incomparable_writes = true;
+        let too_large =
+            "its slot is too large for a record: try the migration with `deploy --dry-run`";
+        let record = draft.with_whole_slot(&sample.fork)?.ok_or_else(|| too_large.to_owned());
+        example = Some(Box::new(KeptCall { summary, record, ..sample.listed.clone() }));
+    }
+    let differences = Differences { faults: true, ..Differences::default() };
+    Ok(Finding::Compared { differences, skips_writes: true, example })
+}
