@@ -6,6 +6,7 @@ mod deferred;
 mod fair_queue;
 mod gate;
 mod holding;
+mod inbox;
 mod logs;
 mod observing;
 mod proposing;
@@ -25,7 +26,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use crossbeam_channel::{Sender, TrySendError, bounded, unbounded};
+use crossbeam_channel::{TrySendError, unbounded};
 use parking_lot::Mutex;
 
 pub use activity::{Activity, Fill};
@@ -34,6 +35,7 @@ use deferred::Deferred;
 use fair_queue::FairQueue;
 pub use gate::GateExit;
 pub use holding::ProposalHold;
+use inbox::Inbox;
 pub(crate) use logs::prepare_logs;
 use slow_lane::SlowLane;
 pub use tenant_pool::TENANT_THREADS;
@@ -104,7 +106,7 @@ pub enum StartError {
 /// [`RequestError::Overloaded`]. Each request is answered exactly once.
 pub struct MultiRaft {
     log: Arc<dyn LogStore>,
-    inboxes: Vec<Sender<Input>>,
+    inboxes: Vec<Inbox>,
     registry: Arc<Registry>,
     budget: Arc<Budget>,
     gate: OnceLock<gate::Gate>,
@@ -138,7 +140,7 @@ impl MultiRaft {
     ) -> Result<Self, StartError> {
         let (descriptors, quarantined) = prepare_logs(&*parts.log, descriptors)?;
         let (inboxes, receivers): (Vec<_>, Vec<_>) =
-            (0..config.workers).map(|_| bounded(config.inbox_capacity)).unzip();
+            (0..config.workers).map(|_| inbox::inbox(config.inbox_capacity)).unzip();
         let budget = Budget::new(config.proposal_budget_bytes);
         let message_bytes =
             config.node_apply_backlog_bytes.clamp(LEAST_MESSAGE_BYTES, MOST_MESSAGE_BYTES);
@@ -292,8 +294,7 @@ impl MultiRaft {
     fn inbox(&self) -> Arc<dyn Fn(GroupId, Input) + Send + Sync> {
         let inboxes = self.inboxes.clone();
         Arc::new(move |group, input| {
-            // Fails only when the worker is gone, and then nobody waits.
-            let _ = inboxes[index_of(group, inboxes.len())].send(input);
+            inboxes[index_of(group, inboxes.len())].send(input);
         })
     }
 
@@ -468,8 +469,7 @@ impl MultiRaft {
         self.upkeep.stop();
         threads.extend(self.pools.iter().flat_map(TenantPool::stop));
         for inbox in &self.inboxes {
-            // Fails only if the worker is gone already.
-            let _ = inbox.send(Input::Stop);
+            inbox.send(Input::Stop);
         }
         for thread in threads {
             // A thread that panicked has ended the process.
@@ -523,7 +523,7 @@ impl MultiRaft {
 }
 
 /// Puts an input into its worker's inbox, or refuses it.
-fn send(inboxes: &[Sender<Input>], group: GroupId, input: Input) {
+fn send(inboxes: &[Inbox], group: GroupId, input: Input) {
     match inboxes[index_of(group, inboxes.len())].try_send(input) {
         Err(TrySendError::Full(input)) => input.refuse(),
         // Dropping a request answers it: the node is stopping.

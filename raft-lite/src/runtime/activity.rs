@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::MultiRaft;
+use super::{MultiRaft, inbox::Inbox};
 use crate::{shared::Elections, types::GroupId, work::Work};
 
 /// How full a bounded queue is.
@@ -48,8 +48,7 @@ impl MultiRaft {
 
     /// The runtime's queues and elections. Visits every group: not for a hot path.
     pub fn activity(&self) -> Activity {
-        let inboxes = self.inboxes.iter();
-        let fills = inboxes.map(|one| Fill { used: one.len(), limit: one.capacity().unwrap_or(0) });
+        let fills = self.inboxes.iter().map(Inbox::fill);
         Activity {
             elections: self.registry.elections(),
             work: *self.work.lock(),

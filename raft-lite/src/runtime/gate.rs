@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use crossbeam_channel::Sender;
-
-use super::{MultiRaft, holding::Holds, index_of};
+use super::{MultiRaft, holding::Holds, inbox::Inbox, index_of};
 use crate::{
     proposal::Proposal, registry::Registry, shared::GroupShared, types::GroupId, worker::Input,
 };
@@ -13,7 +11,7 @@ pub(super) type Gate = Box<dyn Fn(Proposal) -> Option<Proposal> + Send + Sync>;
 
 /// The way from a gate to the workers. It does not keep the runtime alive.
 pub struct GateExit {
-    inboxes: Vec<Sender<Input>>,
+    inboxes: Vec<Inbox>,
     holds: Arc<Holds>,
     registry: Arc<Registry>,
 }

@@ -3,9 +3,7 @@
 //! A worker that is woken by the first of many proposals may run a round, and an fsync, for that one
 //! alone. So proposals that arrived together reach an idle worker as one input.
 
-use crossbeam_channel::Sender;
-
-use super::{MultiRaft, shares};
+use super::{MultiRaft, inbox::Inbox, shares};
 use crate::{
     budget::Permit,
     proposal::{PendingRead, Proposal, RequestError},
@@ -75,7 +73,7 @@ impl MultiRaft {
 
 /// Whether proposals enter an inbox as one input. A worker with a backlog is awake already: there each
 /// proposal takes a place of its own, so that the inbox's capacity still bounds their number.
-fn is_one_input(share: &[Proposal], inbox: &Sender<Input>) -> bool {
+fn is_one_input(share: &[Proposal], inbox: &Inbox) -> bool {
     (2..=MOST_TOGETHER).contains(&share.len())
         && inbox.is_empty()
         && share.iter().map(Proposal::bytes).sum::<usize>() <= MOST_BYTES_TOGETHER
@@ -83,10 +81,8 @@ fn is_one_input(share: &[Proposal], inbox: &Sender<Input>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crossbeam_channel::bounded;
-
     use super::*;
-    use crate::{Command, PendingReply};
+    use crate::{Command, PendingReply, runtime::inbox::inbox};
 
     fn proposals(count: usize, bytes: usize) -> Vec<Proposal> {
         let proposal = |_| Proposal {
@@ -101,12 +97,12 @@ mod tests {
 
     #[test]
     fn only_a_small_batch_for_an_empty_inbox_is_one_input() {
-        let (inbox, _worker) = bounded(8);
+        let (inbox, _worker) = inbox(8);
         assert!(is_one_input(&proposals(MOST_TOGETHER, 1), &inbox));
         assert!(!is_one_input(&proposals(0, 1), &inbox));
         assert!(!is_one_input(&proposals(MOST_TOGETHER + 1, 1), &inbox));
         assert!(!is_one_input(&proposals(2, MOST_BYTES_TOGETHER), &inbox));
-        assert!(inbox.send(Input::Stop).is_ok());
+        inbox.send(Input::Stop);
         assert!(!is_one_input(&proposals(2, 1), &inbox));
     }
 }

@@ -1,8 +1,6 @@
 //! The ways in which a caller learns that this node's replica may answer a linearizable read.
 
-use crossbeam_channel::Sender;
-
-use super::{MultiRaft, send};
+use super::{MultiRaft, inbox::Inbox, send};
 use crate::{
     proposal::{PendingRead, ReadReply},
     term_checks::{ToWorker, UnsentQuestion},
@@ -49,6 +47,6 @@ impl MultiRaft {
     }
 }
 
-pub(super) fn to_worker(inboxes: Vec<Sender<Input>>) -> ToWorker {
+pub(super) fn to_worker(inboxes: Vec<Inbox>) -> ToWorker {
     Box::new(move |group, read| send(&inboxes, group, Input::Read(group, read)))
 }

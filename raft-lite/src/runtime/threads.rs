@@ -7,11 +7,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Select, Sender};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use parking_lot::Mutex;
 
 use super::{
-    cores::weigh, deferred::Deferred, index_of, slow_lane::SlowLane, tenant_pool::ApplyQueue,
+    cores::weigh, deferred::Deferred, inbox::Inputs, index_of, slow_lane::SlowLane,
+    tenant_pool::ApplyQueue,
 };
 use crate::{
     applier::{Applier, ApplyTask},
@@ -59,7 +60,7 @@ pub(super) fn spawn(
 
 pub(super) fn run_worker(
     mut worker: Worker,
-    inbox: Receiver<Input>,
+    inbox: Inputs,
     mut deferred: Deferred,
     queues: Vec<ApplyQueue>,
     work: &Mutex<Work>,
@@ -74,7 +75,7 @@ pub(super) fn run_worker(
         }
         let began = Instant::now();
         let received = if is_idle {
-            recv_without_spinning(&inbox, patience)
+            inbox.recv_without_spinning(patience)
         } else {
             inbox.recv_timeout(patience)
         };
@@ -107,14 +108,6 @@ pub(super) fn run_worker(
             return;
         }
     }
-}
-
-/// Like `recv_timeout`, which spins and yields before it sleeps.
-fn recv_without_spinning<T>(inbox: &Receiver<T>, timeout: Duration) -> Result<T, RecvTimeoutError> {
-    let mut select = Select::new();
-    select.recv(inbox);
-    let selected = select.select_timeout(timeout).map_err(|_| RecvTimeoutError::Timeout)?;
-    selected.recv(inbox).map_err(|_| RecvTimeoutError::Disconnected)
 }
 
 /// Aborts: after a failed write the disk's content is unknown until a restart recovers it.
