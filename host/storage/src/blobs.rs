@@ -5,6 +5,7 @@
 //! oldest files in every compaction, garbage or not, so it runs only while the node asks for it.
 
 mod census;
+mod choice;
 mod shares;
 #[cfg(test)]
 mod tests;
@@ -17,6 +18,7 @@ use std::{
 
 use super::db::{Storage, StorageError};
 pub use census::Census;
+pub(super) use choice::{Votes, sample};
 pub(super) use shares::Shares;
 
 /// At most one in this many files is collected at a time, oldest first: those hold most garbage.

@@ -16,11 +16,11 @@ use rocksdb::{
 };
 
 use super::{
-    blobs::Shares,
+    blobs::{Shares, Votes},
     disk_waits::DiskWaits,
     flushes::Flushes,
     garbage::Ledger,
-    health::Failure,
+    health::{Failure, SlowWrites},
     history::{EventWriter, History, Rebuild},
     iterator::{RowIterator, bounded},
     key_index::KeyIndexes,
@@ -87,7 +87,9 @@ pub struct Storage {
     pub(super) ledger: Mutex<Ledger>,
     pub(super) settings: StorageOptions,
     pub(super) shares: Mutex<Shares>,
+    pub(super) votes: Mutex<Votes>,
     pub(super) is_collecting: AtomicBool,
+    pub(super) slow_writes: SlowWrites,
     pub(super) indexes: KeyIndexes,
     pub(super) litter: Litter,
     pub(super) disk_waits: DiskWaits,
@@ -102,7 +104,7 @@ impl Storage {
     pub fn open(path: &Path, settings: StorageOptions) -> Result<Self, StorageError> {
         let options = settings.for_rocksdb();
         let storage = Self::opened(DB::open(&options, path), path, options, settings)?;
-        storage.load_shares();
+        storage.load_shares()?;
         storage.note_stored_tombstones();
         Ok(storage)
     }
@@ -134,7 +136,9 @@ impl Storage {
             ledger: Mutex::new(Ledger::new()),
             settings,
             shares: Mutex::default(),
+            votes: Mutex::default(),
             is_collecting: AtomicBool::new(false),
+            slow_writes: SlowWrites::default(),
             indexes: KeyIndexes::default(),
             litter: Litter::default(),
             disk_waits: DiskWaits::default(),
@@ -179,21 +183,28 @@ impl Storage {
         events: impl FnOnce(&mut EventWriter<'_>),
     ) -> Result<(), StorageError> {
         stop_counting();
-        let WriteSet { batch, keys, data_keys, deletes, sizable, .. } = writes;
+        let WriteSet { batch, keys, data_keys, deletes, sizable, samples, .. } = writes;
         let deleted = deletes.map(|deletes| self.measure(&deletes));
         let reach = keys.reach(batch.len());
         let complete = |batch: &mut Batch| {
             self.history.note_write(batch, events);
             self.indexes.follow(&data_keys, batch);
         };
-        let write = || self.buffer.write(&self.db, batch, complete);
+        let write = || self.slow_writes.timed(|| self.buffer.write(&self.db, batch, complete));
         self.watched(self.rows.change(reach, write))
             .inspect_err(|_| self.history.note_refused())?;
         if let Some(deleted) = deleted {
             self.note_deleted(deleted);
         }
-        for row in sizable.iter().filter(|row| row.value_bytes >= self.settings.blob_bytes) {
-            self.shares.lock().note_put(row.slot, row.bytes);
+        if !sizable.is_empty() {
+            let mut shares = self.shares.lock();
+            let blob_bytes = shares.blob_bytes;
+            for row in sizable.iter().filter(|row| row.value_bytes >= blob_bytes) {
+                shares.note_put(row.slot, row.bytes);
+            }
+        }
+        if !samples.is_empty() && self.settings.blob_bytes.is_none() {
+            self.votes.lock().add(&samples);
         }
         Ok(())
     }

@@ -233,18 +233,21 @@ impl Storage {
     }
 
     /// The size of all tables, and of the blobs that they refer to.
-    pub(super) fn live_bytes(&self) -> u64 {
+    pub fn live_bytes(&self) -> u64 {
         self.property("rocksdb.live-sst-files-size") + self.live_blob_bytes()
     }
 
     /// The keys and values in all files, before compression.
     fn uncompressed_bytes(&self) -> u64 {
+        self.uncompressed_table_bytes() + self.shares.lock().large_bytes()
+    }
+
+    pub(super) fn uncompressed_table_bytes(&self) -> u64 {
         let sums = self.db.property_value("rocksdb.aggregated-table-properties");
         let sums = sums.ok().flatten().unwrap_or_default();
         let sums = sums.split(';').filter_map(|sum| sum.trim().split_once('='));
         let raw = sums.filter(|(name, _)| ["raw key size", "raw value size"].contains(name));
-        let in_tables: u64 = raw.filter_map(|(_, bytes)| bytes.parse::<u64>().ok()).sum();
-        in_tables + self.shares.lock().large_bytes()
+        raw.filter_map(|(_, bytes)| bytes.parse::<u64>().ok()).sum()
     }
 
     /// Flushes and compacts the slots that have deleted rows, and waits for that. Reads and writes go on.

@@ -1,11 +1,35 @@
-//! Whether the database still takes writes.
+//! Whether the database still takes writes, and how long it holds them up.
 //!
 //! After most errors in a flush or a compaction, RocksDB refuses all writes until it is opened again.
 //! An idle node would not notice, so the node polls.
 
+use std::{
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::{Duration, Instant},
+};
+
 use rocksdb::{ErrorKind, WriteBatch, WriteOptions};
 
 use super::db::Storage;
+
+/// Several times as long as a spill of the write buffer.
+const SLOW_WRITE: Duration = Duration::from_millis(10);
+
+/// The total time of the slow writes, in microseconds. It shows stalls that end between two scrapes.
+#[derive(Default)]
+pub(super) struct SlowWrites(AtomicU64);
+
+impl SlowWrites {
+    pub(super) fn timed<R>(&self, write: impl FnOnce() -> R) -> R {
+        let began = Instant::now();
+        let result = write();
+        let took = began.elapsed();
+        if took >= SLOW_WRITE {
+            self.0.fetch_add(took.as_micros() as u64, Relaxed);
+        }
+        result
+    }
+}
 
 /// The error after which a database took no more writes.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -59,6 +83,11 @@ impl Storage {
     /// The flushes and compactions that have failed since the database was opened.
     pub fn background_errors(&self) -> u64 {
         self.property("rocksdb.background-errors")
+    }
+
+    /// The total time of the writes that took 10 ms or more, waits for other writes included.
+    pub fn slow_write_time(&self) -> Duration {
+        Duration::from_micros(self.slow_writes.0.load(Relaxed))
     }
 
     /// Whether RocksDB slows or stops writes until flushes or compactions have caught up.

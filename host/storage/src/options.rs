@@ -27,6 +27,9 @@ const MANIFEST_BYTES: usize = 4 << 20;
 
 /// The least value of [`StorageOptions::blob_bytes`]. The reference to a blob and its header take about 50 bytes.
 pub const LEAST_BLOB_BYTES: usize = 512;
+/// The threshold for values that compress. Half a block: smaller values compress better together, and are read
+/// with their neighbours.
+pub(super) const USUAL_BLOB_BYTES: usize = 8 << 10;
 
 /// Settings of the database.
 #[derive(Clone, Copy, Debug)]
@@ -43,8 +46,9 @@ pub struct StorageOptions {
     /// About the most that one compaction rewrites, and so the free space that it needs. It determines
     /// the sizes of files and levels.
     pub compaction_bytes: u64,
-    /// Values of at least this size go to blob files, which compactions do not rewrite.
-    pub blob_bytes: usize,
+    /// Values of at least this size go to blob files, which compactions do not rewrite. Without it the storage
+    /// chooses 8 KiB, or [`LEAST_BLOB_BYTES`] for values that do not compress.
+    pub blob_bytes: Option<usize>,
     /// Flushes and compactions that may run at once.
     pub background_jobs: usize,
 }
@@ -59,8 +63,7 @@ impl StorageOptions {
             burst_bytes: BURST_BYTES,
             block_cache_bytes: 256 << 20,
             compaction_bytes,
-            // Half a block: smaller values compress better together, and are read with their neighbours.
-            blob_bytes: 8 << 10,
+            blob_bytes: None,
             background_jobs: 2,
         }
     }
@@ -78,9 +81,13 @@ impl StorageOptions {
     pub(super) fn for_rocksdb(&self) -> Options {
         // Spills are sorted, so each insert searches the skip list from the place of the last one. All keys
         // have the empty prefix, and so share that hint. The C API has no setter for it.
+        let hint = "memtable_insert_with_hint_prefix_extractor=fixed:0";
+        // A flush or a compaction waits for the disk after each `bytes_per_sync`. Otherwise a whole file can queue
+        // up in front of the Raft log's sync. The bindings have no setter for it.
+        let strict = "strict_bytes_per_sync=true";
         let mut options = Options::default()
-            .get_options_from_string("memtable_insert_with_hint_prefix_extractor=fixed:0")
-            .expect("the linked RocksDB has this option");
+            .get_options_from_string(format!("{hint};{strict}"))
+            .expect("the linked RocksDB has these options");
         options.create_if_missing(true);
         self.set_files(&mut options);
         self.set_memtables(&mut options);
@@ -121,7 +128,7 @@ impl StorageOptions {
         options.set_target_file_size_base(self.file_bytes());
         // Their garbage is collected on demand (`blobs`).
         options.set_enable_blob_files(true);
-        options.set_min_blob_size(self.blob_bytes as u64);
+        options.set_min_blob_size(self.blob_bytes.unwrap_or(USUAL_BLOB_BYTES) as u64);
         options.set_blob_file_size(self.file_bytes());
         options.set_blob_compression_type(DBCompressionType::Lz4);
         options.set_blob_cache(&cache);

@@ -4,6 +4,7 @@ use raft_kv_topology::{ApplyState, ShardRecord, Slot, SlotRange, meta::ChangedRo
 use raft_lite::{GroupId, ReplicaId};
 
 use super::{
+    blobs::sample,
     garbage::{Deletes, slots_between},
     key_index::DataKeys,
     keys::{self, SessionKey},
@@ -21,6 +22,8 @@ pub struct WriteSet {
     pub(super) data_keys: DataKeys,
     pub(super) deletes: Option<Box<Deletes>>,
     pub(super) sizable: Vec<SizableRow>,
+    /// Pieces of some values, for the choice of the blobs' threshold.
+    pub(super) samples: Vec<u8>,
     row_bytes: u64,
 }
 
@@ -47,6 +50,11 @@ impl WriteSet {
         if value.len() >= LEAST_BLOB_BYTES && keys::is_in_slot(key) {
             let (slot, bytes) = (keys::slot_in(key), (key.len() + value.len()) as u64);
             self.sizable.push(SizableRow { slot, value_bytes: value.len(), bytes });
+            if keys::is_data(key)
+                && let Some(piece) = sample(key, value)
+            {
+                self.samples.extend_from_slice(piece);
+            }
         }
         self.push(key, Some(value));
     }

@@ -108,6 +108,8 @@ impl Scraper {
                 flushes: self.machine.storage().flushes(),
                 background_errors: self.machine.storage().background_errors(),
                 is_stalled: self.machine.storage().is_stalled(),
+                slow_write_seconds: self.machine.storage().slow_write_time().as_secs_f64(),
+                blob_threshold_bytes: self.machine.storage().blob_bytes(),
                 deleted_bytes: self.machine.storage().deleted_bytes(),
                 key_indexes: indexed.count(),
                 session_cache_items: session_cache_items(),

@@ -84,6 +84,10 @@ pub struct StorageFigures {
     pub background_errors: u64,
     /// Whether writes are slowed or stopped until flushes or compactions have caught up.
     pub is_stalled: bool,
+    /// The total time of the slow writes since the start.
+    pub slow_write_seconds: f64,
+    /// The size from which values go to blob files.
+    pub blob_threshold_bytes: usize,
     /// Estimated bytes of deleted rows whose space was not reclaimed yet.
     pub deleted_bytes: u64,
     /// Replicas that have an index of keys.
@@ -353,6 +357,10 @@ impl StorageFigures {
         page.counter("raftkv_storage_background_errors_total", help).set(self.background_errors);
         let help = "1 if the database slows or stops writes until flushes or compactions catch up";
         page.gauge("raftkv_storage_write_stalled", help).set(u8::from(self.is_stalled));
+        let help = "Total time of the writes to the database that took 10 ms or more";
+        page.counter("raftkv_storage_slow_write_seconds_total", help).set(self.slow_write_seconds);
+        let help = "Size from which values go to blob files, as set or as chosen by the node";
+        page.gauge("raftkv_storage_blob_threshold_bytes", help).set(self.blob_threshold_bytes);
         let help = "Estimated bytes of deleted rows whose space was not reclaimed yet";
         page.gauge("raftkv_storage_deleted_bytes", help).set(self.deleted_bytes);
         let help = "Replicas on this node whose keys are indexed for short scans";

@@ -492,7 +492,11 @@ fn storage(sources: &mut Sources, default: StorageOptions) -> Result<StorageOpti
             MEMTABLE_BYTES,
         )?,
         block_cache_bytes: sources.get("storage.block-cache-bytes", default.block_cache_bytes)?,
-        blob_bytes: sources.within("storage.blob-bytes", default.blob_bytes, BLOB_BYTES)?,
+        blob_bytes: sources.optional_within(
+            "storage.blob-bytes",
+            BLOB_BYTES,
+            "8KiB, or 512 for values that do not compress",
+        )?,
         background_jobs: sources.within(
             "storage.background-jobs",
             default.background_jobs,

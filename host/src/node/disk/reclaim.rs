@@ -98,7 +98,8 @@ impl Reclaimer {
     }
 
     fn needs_collector(&self) -> bool {
-        self.collector.is_collecting() || self.watched.storage.has_large_values()
+        let storage = &self.watched.storage;
+        self.collector.is_collecting() || storage.has_large_values() || storage.has_blob_choice()
     }
 
     /// Does what is due, which may take long.

@@ -28,10 +28,15 @@ pub struct Census {
 }
 
 impl Storage {
-    pub(crate) fn load_shares(&self) {
+    /// Loads the shares, and resumes the threshold that was chosen last.
+    pub(crate) fn load_shares(&self) -> Result<(), StorageError> {
         let file = fs::read(self.db.path().join(FILE)).unwrap_or_default();
         let sequence = self.db.latest_sequence_number();
-        *self.shares.lock() = Shares::at_start(&file, sequence, self.settings.blob_bytes);
+        let shares =
+            Shares::at_start(&file, sequence, self.settings.blob_bytes, self.has_blob_files());
+        let chosen = shares.chosen;
+        *self.shares.lock() = shares;
+        chosen.map_or(Ok(()), |bytes| self.set_blob_bytes(bytes))
     }
 
     /// Whether the database has large values to look after, or had some. This never waits for the disk.
@@ -46,12 +51,16 @@ impl Storage {
     }
 
     /// Continues the census for about `time`. Overwritten values that no compaction has found yet
-    /// become [garbage](Self::garbage).
+    /// become [garbage](Self::garbage). First it changes the [threshold](Self::blob_bytes), if that is due.
     pub fn take_census(
         self: &Arc<Self>,
         census: &mut Census,
         time: Duration,
     ) -> Result<(), StorageError> {
+        if self.choose_blob_bytes()? {
+            // That count has sorted its rows by the old threshold.
+            census.current = None;
+        }
         let (began, mut gone) = (Instant::now(), Deleted::default());
         while let Some(left) = time.checked_sub(began.elapsed()) {
             let Some((slot, before, mut count)) = self.slot_to_count(census) else { break };

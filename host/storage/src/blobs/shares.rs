@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, ops::Range};
 use raft_kv_topology::{MAX_SLOTS, Slot, SlotRange};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::StorageOptions;
+use crate::options::{LEAST_BLOB_BYTES, USUAL_BLOB_BYTES};
 
 /// A slot is recounted once `1 / STALE_PART` of it may have changed.
 const STALE_PART: u64 = 4;
@@ -45,8 +45,10 @@ pub(crate) struct Shares {
     large: u64,
     /// The slots from this one on were never counted, and may have large values without a share.
     unknown_from: u32,
-    /// Values of this size may be blobs: the least setting that the database has had.
+    /// Values of this size may be blobs: the least threshold that the database has had.
     pub(crate) blob_bytes: usize,
+    /// The threshold that the storage has [chosen](super::choice), if any.
+    pub(super) chosen: Option<usize>,
     /// Whether they differ from their file.
     pub(super) is_unsaved: bool,
 }
@@ -54,15 +56,36 @@ pub(crate) struct Shares {
 impl Shares {
     /// Loads the shares of a database at `sequence` from their file. All slots are recounted unless
     /// the file matches that exact state: the node may have crashed, or run another release.
-    pub(super) fn at_start(file: &[u8], sequence: u64, blob_bytes: usize) -> Self {
+    /// A threshold that is `set` ends an earlier choice.
+    pub(super) fn at_start(
+        file: &[u8],
+        sequence: u64,
+        set: Option<usize>,
+        has_blobs: bool,
+    ) -> Self {
+        let blob_bytes = set.unwrap_or(USUAL_BLOB_BYTES);
         let (mut shares, saved_at) = Shares::decode(file).unwrap_or_else(|| {
-            let blob_bytes = blob_bytes.min(StorageOptions::default().blob_bytes);
+            let least = if has_blobs { LEAST_BLOB_BYTES } else { USUAL_BLOB_BYTES };
+            let blob_bytes = blob_bytes.min(least);
             (Shares { unknown_from: MAX_SLOTS, blob_bytes, ..Shares::default() }, 0)
         });
         if saved_at != sequence || blob_bytes < shares.blob_bytes {
             shares.unknown_from = 0;
         }
-        Shares { blob_bytes: blob_bytes.min(shares.blob_bytes), ..shares }
+        let chosen = shares.chosen.filter(|_| set.is_none());
+        Shares { blob_bytes: blob_bytes.min(shares.blob_bytes), chosen, ..shares }
+    }
+
+    pub(super) fn chosen_bytes(&self) -> usize {
+        self.chosen.unwrap_or(USUAL_BLOB_BYTES)
+    }
+
+    /// Notes a new threshold. Below all earlier ones, it makes stored values large, so all slots are recounted.
+    pub(super) fn choose(&mut self, bytes: usize) {
+        if bytes < self.blob_bytes {
+            (self.blob_bytes, self.unknown_from) = (bytes, 0);
+        }
+        (self.chosen, self.is_unsaved) = (Some(bytes), true);
     }
 
     pub(crate) fn large_bytes(&self) -> u64 {
@@ -145,13 +168,15 @@ impl Shares {
         self.is_unsaved = true;
     }
 
-    /// Little-endian words: the number of the database's last write, `blob_bytes`, `unknown_from`, the slots, and a checksum.
+    /// Little-endian words: the number of the database's last write, `blob_bytes`, `unknown_from`, the slots,
+    /// `chosen` if there is a choice, and a checksum.
     pub(super) fn encode(&self, sequence: u64) -> Vec<u8> {
         let slots = self.slots.iter().flat_map(|(slot, share)| -> [u64; WORDS] {
             [(*slot).into(), share.large, share.small.unwrap_or(u64::MAX), share.changed]
         });
         let words =
             [sequence, self.blob_bytes as u64, self.unknown_from.into()].into_iter().chain(slots);
+        let words = words.chain(self.chosen.map(|bytes| bytes as u64));
         let mut bytes: Vec<u8> = words.flat_map(u64::to_le_bytes).collect();
         bytes.extend(xxh3_64(&bytes).to_le_bytes());
         bytes
@@ -166,8 +191,10 @@ impl Shares {
             return None;
         }
         let (blob_bytes, unknown_from) = (blob_bytes as usize, unknown_from as u32);
-        let mut shares = Shares { unknown_from, blob_bytes, ..Shares::default() };
-        for &[slot, large, small, changed] in slots.as_chunks::<WORDS>().0 {
+        let (slots, rest) = slots.as_chunks::<WORDS>();
+        let chosen = rest.first().map(|bytes| *bytes as usize);
+        let mut shares = Shares { unknown_from, blob_bytes, chosen, ..Shares::default() };
+        for &[slot, large, small, changed] in slots {
             let small = Some(small).filter(|small| *small != u64::MAX);
             shares.slots.insert(slot as u32, Share { large, small, changed });
             shares.large += large;

@@ -9,9 +9,13 @@ use std::{
 
 use raft_kv_topology::{ApplyState, ShardDescriptor};
 use raft_lite::ReplicaId;
+use rand::{Rng, SeedableRng, rngs::SmallRng};
 
 use super::Census;
-use crate::{Arrival, OwnedSnapshot, Slot, SlotRange, Storage, StorageOptions, WriteSet, data_key};
+use crate::{
+    Arrival, OwnedSnapshot, Slot, SlotRange, Storage, StorageOptions, WriteSet, data_key,
+    options::{LEAST_BLOB_BYTES, USUAL_BLOB_BYTES},
+};
 
 const MB: u64 = 1_000_000;
 const VALUE_BYTES: usize = 100_000;
@@ -129,7 +133,7 @@ fn a_file_of_shares_that_missed_some_writes_is_corrected() {
 fn blobs_keep_their_shares_when_no_further_ones_are_made() {
     let folder = tempfile::tempdir().unwrap();
     fill(&open(folder.path()));
-    let options = StorageOptions { blob_bytes: 1 << 30, ..StorageOptions::within(0) };
+    let options = StorageOptions { blob_bytes: Some(1 << 30), ..StorageOptions::within(0) };
     let storage = Arc::new(Storage::open(folder.path(), options).unwrap());
     count(&storage);
     assert_sizes(&storage, [3, 5, 4]);
@@ -211,4 +215,77 @@ fn large_values_of_a_snapshot_count_once_before_and_after_they_leave_its_tables(
     assert_about(target.live_blob_bytes(), 10);
     assert_sizes(&target, [3, 5, 4]);
     assert_eq!(value_of(&target, 1, 7), value_of(&source, 1, 7));
+}
+
+/// Puts values of 2 kB into a slot, whose first bytes are random, and lets the storage choose.
+fn put_medium(storage: &Arc<Storage>, slot: u32, megabytes: u32, random_bytes: usize) {
+    let (mut rng, mut value) = (SmallRng::seed_from_u64(slot.into()), [0; 2000]);
+    for megabyte in 0..megabytes {
+        let mut writes = WriteSet::new();
+        for key in megabyte * 500..(megabyte + 1) * 500 {
+            rng.fill_bytes(&mut value[..random_bytes]);
+            writes.put_row(Slot(slot), &key.to_be_bytes(), &value);
+        }
+        storage.write(writes).unwrap();
+    }
+    storage.flush().unwrap();
+    storage.take_census(&mut Census::default(), Duration::ZERO).unwrap();
+}
+
+/// Its tables are compacted only on demand, at these sizes.
+fn open_large(folder: &Path, blob_bytes: Option<usize>) -> Arc<Storage> {
+    let options = StorageOptions { blob_bytes, ..StorageOptions::default() };
+    Arc::new(Storage::open(folder, options).unwrap())
+}
+
+#[test]
+fn incompressible_values_become_blobs_whose_sizes_and_space_are_kept_track_of() {
+    let folder = tempfile::tempdir().unwrap();
+    let storage = open_large(folder.path(), None);
+    put_medium(&storage, 0, 25, 2000);
+    assert_eq!(storage.blob_bytes(), LEAST_BLOB_BYTES);
+    drop(storage);
+    let storage = open_large(folder.path(), None);
+    put(&storage, 1, 0..2000, 1000);
+    assert_about(storage.live_blob_bytes(), 2);
+    // This moves the values of slot 0, which were put before the choice.
+    put(&storage, 0, 0..1, 2000);
+    storage.db.compact_range(None::<&[u8]>, None::<&[u8]>);
+    assert!(storage.live_blob_bytes() > 27 * MB);
+    count(&storage);
+    assert_sizes(&storage, [25, 2, 0]);
+    let kept = value_of(&storage, 1, 7);
+    storage.wipe(&slots(0, 1)).unwrap();
+    storage.sweep();
+    collect(&storage);
+    assert_about(storage.live_blob_bytes(), 2);
+    assert!(kept.is_some() && kept == value_of(&storage, 1, 7));
+
+    put_medium(&storage, 2, 25, 100);
+    assert_eq!(storage.blob_bytes(), USUAL_BLOB_BYTES);
+    let before = storage.blob_files().bytes;
+    put(&storage, 3, 0..100, 1000);
+    assert_eq!(storage.blob_files().bytes, before);
+}
+
+#[test]
+fn stored_values_that_compress_stay_in_the_tables() {
+    let folder = tempfile::tempdir().unwrap();
+    let storage = open_large(folder.path(), None);
+    put_medium(&storage, 0, 25, 100);
+    put_medium(&storage, 1, 35, 2000);
+    assert_eq!(storage.blob_bytes(), USUAL_BLOB_BYTES);
+    assert!(!storage.has_blob_choice());
+}
+
+#[test]
+fn a_set_threshold_wins_over_an_earlier_choice_and_over_the_samples() {
+    let folder = tempfile::tempdir().unwrap();
+    let storage = open_large(folder.path(), None);
+    storage.shares.lock().choose(LEAST_BLOB_BYTES);
+    drop(storage);
+    let storage = open_large(folder.path(), Some(4000));
+    put_medium(&storage, 0, 25, 2000);
+    put(&storage, 1, 0..100, 1000);
+    assert_eq!((storage.blob_bytes(), storage.blob_files().count), (4000, 0));
 }

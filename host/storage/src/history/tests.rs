@@ -214,7 +214,7 @@ fn history_keeps_to_its_allowance_and_yields_to_a_filling_disk() {
 #[test]
 fn the_compaction_after_a_mass_delete_leaves_the_history_that_undoes_it() {
     let folder = TempDir::new().unwrap();
-    let options = StorageOptions { blob_bytes: 1 << 30, ..StorageOptions::default() };
+    let options = StorageOptions { blob_bytes: Some(1 << 30), ..StorageOptions::default() };
     let storage = Storage::open(folder.path(), options).unwrap();
     put_large(&storage, 0..15);
     storage.take_point(TERMS.unix_ms).unwrap();

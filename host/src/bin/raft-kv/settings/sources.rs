@@ -98,15 +98,20 @@ impl Sources {
         flag: Option<T>,
         unset: &str,
     ) -> Result<Option<T>, String> {
-        match self.find(key, flag)? {
-            Some((value, source)) => Ok(Some(self.take(key, value, &source))),
+        let found = self.find(key, flag)?;
+        Ok(self.take_optional(key, found, unset))
+    }
+
+    fn take_optional<T: Setting>(&mut self, key: &str, found: Found<T>, unset: &str) -> Option<T> {
+        match found {
+            Some((value, source)) => Some(self.take(key, value, &source)),
             None => {
                 self.note(
                     key,
                     &format!("# {} is not set", split(key).1),
                     &format!("default: {unset}"),
                 );
-                Ok(None)
+                None
             }
         }
     }
@@ -156,6 +161,21 @@ impl Sources {
         range: RangeInclusive<T>,
     ) -> Result<T, String> {
         self.ranged(key, default, &range, |_, _, fault| Err(fault))
+    }
+
+    /// Like [`within`](Self::within), for a setting that may be absent; `unset` describes the effect of that.
+    pub fn optional_within<T: Setting + Ord>(
+        &mut self,
+        key: &str,
+        range: RangeInclusive<T>,
+        unset: &str,
+    ) -> Result<Option<T>, String> {
+        match self.find::<T>(key, None)? {
+            Some((value, source)) if !range.contains(&value) => {
+                Err(out_of_range(key, &value, &source, &range))
+            }
+            found => Ok(self.take_optional(key, found, unset)),
+        }
     }
 
     /// Like [`within`](Self::within), for a setting with which earlier releases ran outside the range:
