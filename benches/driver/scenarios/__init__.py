@@ -25,10 +25,12 @@ from . import (
     scale_out,
     shards,
     sleepers,
+    storage,
     strain,
     tls,
     transactions,
     watch,
+    width,
     workflows,
 )
 
@@ -37,6 +39,7 @@ SCENARIOS = {
     for module in (
         real_size,
         large,
+        storage,
         cold,
         scale_out,
         shards,
@@ -61,6 +64,7 @@ SCENARIOS = {
         overload,
         backup,
         history,
+        width,
         recovery,
         strain,
         plugin_cost,
