@@ -104,6 +104,7 @@ pub struct KvFront {
     router: Arc<RequestRouter>,
     moments: Arc<Moments>,
     issuer: Issuer,
+    paging: scan::Paging,
 }
 
 impl KvFront {
@@ -115,6 +116,7 @@ impl KvFront {
             router,
             moments,
             issuer: Issuer::new(&node.info.cluster_id),
+            paging: scan::Paging::default(),
         }
     }
 

@@ -109,6 +109,8 @@ pub struct ShardRoute {
     pub(super) locked_elsewhere: Arc<Mutex<BTreeSet<u32>>>,
     /// A scan or list through this node has seen all indexes below this one applied.
     pub(super) read_below: Arc<AtomicU64>,
+    /// An applied index, and a Unix time up to which no key of that state expires.
+    pub(super) unexpiring: Arc<Mutex<Option<(u64, u64)>>>,
 }
 
 /// A shard and its leader, for clients that route for themselves.
@@ -317,6 +319,7 @@ impl Routing {
                     .map(|route| Arc::clone(&route.locked_elsewhere))
                     .unwrap_or_default(),
                 read_below: Arc::default(),
+                unexpiring: Arc::default(),
                 takes_key: Arc::new(AtomicBool::new(takes_key)),
                 takes_caller: Arc::new(AtomicBool::new(takes_caller)),
                 name: name.into(),
@@ -558,6 +561,7 @@ mod tests {
             moved_on_ms: Arc::default(),
             locked_elsewhere: Arc::default(),
             read_below: Arc::default(),
+            unexpiring: Arc::default(),
         };
         table_of([route])
     }

@@ -61,7 +61,8 @@ impl StateMachine for KeyValue {
     fn query(context: &QueryContext<'_>, request: &[u8]) -> Result<Response, Failure> {
         match Query::decode(request).map_err(malformed)? {
             Query::Get { key } => get(context, key),
-            Query::Scan(scan) => self::scan(context, &scan),
+            Query::Scan(scan) => self::scan(context, &scan, false),
+            Query::ScanWithTtls(scan) => self::scan(context, &scan, true),
             Query::Expiring { until_ms } => {
                 Ok([u8::from(expiry::is_due(context, until_ms))].into())
             }
@@ -285,7 +286,7 @@ fn get(context: &QueryContext<'_>, key: &[u8]) -> Result<Response, Failure> {
 }
 
 #[inline(never)]
-fn scan(context: &QueryContext<'_>, scan: &Scan<'_>) -> Result<Response, Failure> {
+fn scan(context: &QueryContext<'_>, scan: &Scan<'_>, with_ttls: bool) -> Result<Response, Failure> {
     check_key(scan.prefix)?;
     let mut range = context.scan().prefix(scan.prefix);
     if let Some(after) = scan.after {
@@ -303,7 +304,9 @@ fn scan(context: &QueryContext<'_>, scan: &Scan<'_>) -> Result<Response, Failure
             None => live_value(context, row.value)?,
         };
         if let Some(value) = value {
-            if !writer.push(row.key, value.version, value.bytes) {
+            let ends_ms = value.ends_ms.filter(|_| with_ttls);
+            let ttl_ms = ends_ms.map(|ends_ms| ends_ms - context.time_ms());
+            if !writer.push(row.key, value.version, ttl_ms, value.bytes) {
                 break;
             }
             continue;

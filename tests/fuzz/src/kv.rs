@@ -51,6 +51,7 @@ pub(crate) fn request_seeds() -> Seeds {
         Command::Atomic(atomic).encode(),
         Query::Get { key }.encode(),
         Query::Scan(scan).encode(),
+        Query::ScanWithTtls(scan).encode(),
         Query::Expiring { until_ms: 9 }.encode(),
         Command::Delete { key, expected: Some(1) }.encode(),
         Command::Delete { key, expected: None }.encode(),
@@ -104,7 +105,7 @@ fn answer(store: &mut TestHost<KeyValue>, request: &[u8]) -> Option<Vec<u8>> {
     let response = if query.is_ok() { store.query(request) } else { store.apply(request) }.ok()?;
     let is_readable = match (query, Command::decode(request)) {
         (Ok(Query::Get { .. }), _) => protocol::decode_get(&response).is_ok(),
-        (Ok(Query::Scan(_)), _) => ScanPage::decode(&response).is_ok(),
+        (Ok(Query::Scan(_) | Query::ScanWithTtls(_)), _) => ScanPage::decode(&response).is_ok(),
         (Ok(Query::Expiring { .. }), _) => protocol::decode_expiring(&response).is_ok(),
         (_, Ok(Command::Put(_) | Command::PutKeepingTtl { .. })) => {
             protocol::decode_put(&response).is_ok()

@@ -31,6 +31,7 @@ mod limits;
 mod logs;
 mod messages;
 mod metrics;
+mod paging;
 mod pipeline;
 mod saved_text;
 mod scan;

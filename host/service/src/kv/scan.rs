@@ -15,6 +15,7 @@ mod expiring;
 mod indexed;
 mod local;
 mod opening;
+mod paging;
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -39,6 +40,7 @@ use crate::{
     routing::{KeyspaceRoute, Routing},
 };
 use local::LocalScan;
+pub(super) use paging::Paging;
 
 /// Pairs of one page, at most.
 const PAGE_PAIRS: usize = 1024;

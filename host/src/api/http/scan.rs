@@ -141,7 +141,7 @@ async fn scan(State(kv): AtKv, request: Request) -> Answer {
         pairs.extend(page);
         share.set(bytes);
         if scanner.is_done() || bytes >= PAGE_BYTES || Instant::now() >= deadline {
-            drop(scanner);
+            kv.end_page(scanner);
             break;
         }
     }

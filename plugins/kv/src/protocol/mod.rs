@@ -12,6 +12,7 @@
 //! | [`Query::Get`] | 16 | key = rest |
 //! | [`Query::Scan`] | 17 | `flags u8` (bit 0: has after), `max_rows u32`, `max_bytes u32`, `prefix_len u32`, prefix, after = rest |
 //! | [`Query::Expiring`] | 18 | `until_ms u64` |
+//! | [`Query::ScanWithTtls`] | 19 | as a scan |
 //!
 //! Each compare of an atomic command is `condition u8` (0: the key exists, 1: it has the version),
 //! `version u64`, `key_len u32`, key; each operation `len u32` and the bytes of a put, a delete, an
@@ -25,11 +26,12 @@
 //! | atomic | `1 u8`, then for each operation `len u32` and the response to it; or, if a compare failed, `0 u8`, `compare u32`, `version u64` found |
 //! | get | nothing if there is no value, else `version u64`, value; if the highest bit of the version is set, `ttl_ms u64` lies between the two |
 //! | scan | `more u8`, then for each row `key_len u32`, `value_len u32`, `version u64`, key, value; a last row of version 0 is no pair: the next page begins behind its key |
+//! | scan with TTLs | the same; if the highest bit of a version is set, `ttl_ms u64` lies between it and the key |
 //! | expiring | `u8` |
 //!
 //! Commands and queries are in the log and on the wire between nodes of different versions, so a
 //! tag or flag never changes its meaning. Version 0.1.0 of the plugin knows the tags 1, 2, 16 and
-//! 17, the first flag of each, and no version whose highest bit is set. The tags 6 and 7 require 0.5.3.
+//! 17, the first flag of each, and no version whose highest bit is set. The tags 6, 7 and 19 require 0.5.3.
 
 mod atomic;
 mod event;

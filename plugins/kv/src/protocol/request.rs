@@ -13,6 +13,7 @@ const PUT_KEEPING_TTL: u8 = 7;
 pub(super) const GET: u8 = 16;
 const SCAN: u8 = 17;
 const EXPIRING: u8 = 18;
+const SCAN_WITH_TTLS: u8 = 19;
 
 /// Flag of a put: an expected version follows.
 const HAS_EXPECTED: u8 = 1;
@@ -122,6 +123,8 @@ pub enum Query<'a> {
         /// The time, in milliseconds since 1970.
         until_ms: u64,
     },
+    /// Reads a page whose rows also have their TTLs.
+    ScanWithTtls(Scan<'a>),
 }
 
 /// Reads the rows of a prefix in key order, up to the limits.
@@ -280,8 +283,9 @@ impl<'a> Query<'a> {
                 bytes.push(GET);
                 bytes.extend_from_slice(key);
             }
-            Self::Scan(Scan { prefix, after, max_rows, max_bytes }) => {
-                bytes.push(SCAN);
+            Self::Scan(scan) | Self::ScanWithTtls(scan) => {
+                let Scan { prefix, after, max_rows, max_bytes } = scan;
+                bytes.push(if matches!(self, Self::Scan(_)) { SCAN } else { SCAN_WITH_TTLS });
                 bytes.push(if after.is_some() { HAS_AFTER } else { 0 });
                 bytes.extend_from_slice(&max_rows.to_le_bytes());
                 bytes.extend_from_slice(&max_bytes.to_le_bytes());
@@ -300,7 +304,8 @@ impl<'a> Query<'a> {
     pub const fn encoded_len(&self) -> usize {
         match self {
             Self::Get { key } => 1 + key.len(),
-            Self::Scan(Scan { prefix, after, .. }) => {
+            Self::Scan(scan) | Self::ScanWithTtls(scan) => {
+                let Scan { prefix, after, .. } = scan;
                 let after_len = match after {
                     Some(after) => after.len(),
                     None => 0,
@@ -325,7 +330,7 @@ impl<'a> Query<'a> {
         let mut reader = Reader::new(bytes);
         match reader.u8("tag")? {
             GET => Ok(Self::Get { key: reader.rest() }),
-            SCAN => {
+            tag @ (SCAN | SCAN_WITH_TTLS) => {
                 let flags = reader.u8("flags")?;
                 check_flags(flags, HAS_AFTER)?;
                 let max_rows = reader.u32("limit of rows")?;
@@ -337,7 +342,8 @@ impl<'a> Query<'a> {
                     return Err(Malformed::Trailing("prefix"));
                 }
                 let after = (flags & HAS_AFTER != 0).then_some(rest);
-                Ok(Self::Scan(Scan { prefix, after, max_rows, max_bytes }))
+                let scan = Scan { prefix, after, max_rows, max_bytes };
+                Ok(if tag == SCAN { Self::Scan(scan) } else { Self::ScanWithTtls(scan) })
             }
             EXPIRING => {
                 let until_ms = reader.u64("time")?;

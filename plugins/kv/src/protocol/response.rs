@@ -32,6 +32,8 @@ pub struct PageRow {
     pub value: Range<usize>,
     /// The value's version.
     pub version: u64,
+    /// As [`Found::ttl_ms`], but `None` unless the query is [`Query::ScanWithTtls`](super::Query::ScanWithTtls).
+    pub ttl_ms: Option<u64>,
 }
 
 /// The version that a put gave its value.
@@ -75,10 +77,7 @@ pub fn decode_get(response: &[u8]) -> Result<Option<Found>, Malformed> {
     }
     let mut reader = Reader::new(response);
     let word = reader.u64("version")?;
-    let ttl_ms = match word & HAS_TIME {
-        0 => None,
-        _ => Some(reader.u64("time to live")?),
-    };
+    let ttl_ms = ttl_behind(word, &mut reader)?;
     let start = response.len() - reader.rest().len();
     Ok(Some(Found { version: word & !HAS_TIME, ttl_ms, value: start..response.len() }))
 }
@@ -160,8 +159,8 @@ impl<'a> PageWriter<'a> {
     /// Appends a row if the limits allow it; else marks the page as having more to come and says
     /// `false`.
     #[inline(always)]
-    pub fn push(&mut self, key: &[u8], version: u64, value: &[u8]) -> bool {
-        let len = ROW_HEADER + key.len() + value.len();
+    pub fn push(&mut self, key: &[u8], version: u64, ttl_ms: Option<u64>, value: &[u8]) -> bool {
+        let len = ROW_HEADER + ttl_ms.map_or(0, |_| size_of::<u64>()) + key.len() + value.len();
         let first = self.page.len() == 1;
         if self.rows_left == 0 || (!first && self.page.len() + len > self.max_bytes) {
             self.page[0] = u8::from(true);
@@ -169,7 +168,7 @@ impl<'a> PageWriter<'a> {
         }
         self.rows_left -= 1;
         self.page.reserve(len);
-        self.append(key, version, value);
+        self.append(key, version, ttl_ms, value);
         true
     }
 
@@ -177,16 +176,20 @@ impl<'a> PageWriter<'a> {
     #[inline]
     pub fn pause(&mut self, key: &[u8]) {
         self.page[0] = u8::from(true);
-        self.append(key, version::NONE, &[]);
+        self.append(key, version::NONE, None, &[]);
     }
 
     #[inline(always)]
-    fn append(&mut self, key: &[u8], version: u64, value: &[u8]) {
+    fn append(&mut self, key: &[u8], version: u64, ttl_ms: Option<u64>, value: &[u8]) {
+        let word = if ttl_ms.is_some() { version | HAS_TIME } else { version };
         let mut header = [0; ROW_HEADER];
         header[..4].copy_from_slice(&(key.len() as u32).to_le_bytes());
         header[4..8].copy_from_slice(&(value.len() as u32).to_le_bytes());
-        header[8..].copy_from_slice(&version.to_le_bytes());
+        header[8..].copy_from_slice(&word.to_le_bytes());
         self.page.extend_from_slice(&header);
+        if let Some(ttl_ms) = ttl_ms {
+            self.page.extend_from_slice(&ttl_ms.to_le_bytes());
+        }
         self.page.extend_from_slice(key);
         self.page.extend_from_slice(value);
     }
@@ -197,12 +200,19 @@ fn row(page: &[u8], at: usize) -> Result<PageRow, Malformed> {
     let mut reader = Reader::new(&page[at..]);
     let key_len = reader.u32("length of a key")?;
     let value_len = reader.u32("length of a value")?;
-    let version = reader.u64("version of a row")?;
+    let word = reader.u64("version of a row")?;
+    let ttl_ms = ttl_behind(word, &mut reader)?;
+    let key_at = page.len() - reader.rest().len();
     reader.bytes(key_len, "key of a row")?;
     reader.bytes(value_len, "value of a row")?;
-    let key_at = at + ROW_HEADER;
     let value_at = key_at + key_len as usize;
-    Ok(PageRow { key: key_at..value_at, value: value_at..value_at + value_len as usize, version })
+    let value = value_at..value_at + value_len as usize;
+    Ok(PageRow { key: key_at..value_at, value, version: word & !HAS_TIME, ttl_ms })
+}
+
+/// Reads the TTL that follows a version with the flag [`HAS_TIME`].
+fn ttl_behind(word: u64, reader: &mut Reader<'_>) -> Result<Option<u64>, Malformed> {
+    (word & HAS_TIME != 0).then(|| reader.u64("time to live")).transpose()
 }
 
 pub(super) fn bool(reader: &mut Reader<'_>, part: &'static str) -> Result<bool, Malformed> {

@@ -57,6 +57,7 @@ fn queries() -> Vec<(Query<'static>, &'static [u8])> {
             Query::Scan(Scan { after: Some(b""), ..scan }),
             b"\x11\x01\x03\0\0\0\0\x04\0\0\x03\0\0\0pre",
         ),
+        (Query::ScanWithTtls(scan), b"\x13\x00\x03\0\0\0\0\x04\0\0\x03\0\0\0pre"),
         (Query::Expiring { until_ms: 0x0506 }, b"\x12\x06\x05\0\0\0\0\0\0"),
     ]
 }
@@ -111,7 +112,7 @@ fn unknown_tags_and_flags_are_refused() {
         if !(1..=7).contains(&tag) {
             assert_eq!(Command::decode(&[tag, 0]), Err(Malformed::UnknownTag(tag)));
         }
-        if !(16..=18).contains(&tag) {
+        if !(16..=19).contains(&tag) {
             assert_eq!(Query::decode(&[tag, 0]), Err(Malformed::UnknownTag(tag)));
         }
     }
@@ -247,10 +248,10 @@ fn a_plain_put_decodes_the_same_in_both_ways() {
 fn a_page_reads_back_as_written_and_no_part_of_a_row_does() {
     let mut bytes = Vec::new();
     let mut writer = PageWriter::new(&mut bytes, 2, 1_000);
-    assert!(writer.push(b"a", 7, b"one"));
+    assert!(writer.push(b"a", 7, None, b"one"));
     let one_row = 1 + 16 + 1 + 3;
-    assert!(writer.push(b"\xff\0", 8, b""));
-    assert!(!writer.push(b"c", 9, b"one too many"));
+    assert!(writer.push(b"\xff\0", 8, Some(5), b""));
+    assert!(!writer.push(b"c", 9, None, b"one too many"));
 
     let page = ScanPage::decode(&bytes).expect("the page is whole");
     assert!(page.more());
@@ -260,6 +261,7 @@ fn a_page_reads_back_as_written_and_no_part_of_a_row_does() {
         .collect();
     let expected = [(b"a".to_vec(), 7, b"one".to_vec()), (b"\xff\0".to_vec(), 8, Vec::new())];
     assert_eq!(rows, expected);
+    assert_eq!(Vec::from_iter(page.rows().map(|row| row.ttl_ms)), [None, Some(5)]);
 
     for len in 0..bytes.len() {
         let whole_rows_only = len == 1 || len == one_row;

@@ -42,6 +42,28 @@ fn a_value_is_there_until_its_time_is_over_and_not_a_millisecond_longer() {
 }
 
 #[test]
+fn a_scan_has_the_ttls_of_its_rows_only_on_request() {
+    let mut store = Store::new();
+    let versions = [put_for(&mut store, b"a", b"1", 5 * SECOND), put(&mut store, b"b", b"2")];
+    put_for(&mut store, b"c", b"3", SECOND);
+    store.advance_ms(2 * SECOND);
+    for (query, ttl_ms) in [(Query::ScanWithTtls(ALL), Some(3 * SECOND)), (Query::Scan(ALL), None)]
+    {
+        let response = store.query(&query.encode()).expect("a scan succeeds");
+        let rows = ScanPage::decode(&response).expect("it is well-formed").rows();
+        let rows =
+            rows.map(|row| (&response[row.key], &response[row.value], row.version, row.ttl_ms));
+        assert_eq!(
+            Vec::from_iter(rows),
+            [
+                (&b"a"[..], &b"1"[..], versions[0], ttl_ms),
+                (&b"b"[..], &b"2"[..], versions[1], None)
+            ]
+        );
+    }
+}
+
+#[test]
 fn a_value_that_is_over_counts_as_absent_for_comparisons() {
     let mut store = Store::new();
     let old = put_for(&mut store, b"k", b"v", SECOND);

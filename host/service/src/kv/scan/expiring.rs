@@ -6,6 +6,9 @@ use raft_kv_storage::Slot;
 
 use crate::{ServiceError, kv::KvFront, routing::ShardRoute};
 
+/// A check looks this far ahead, so that the following pages of an idle shard need none.
+const AHEAD_MS: u64 = 1000;
+
 impl KvFront {
     /// Returns the reader, and whether a key in these slots may have expired since the reader's replicated time.
     pub(super) async fn is_expiring(
@@ -14,7 +17,31 @@ impl KvFront {
         reader: ShardReader,
         slots: &[Slot],
     ) -> Result<(ShardReader, bool), ServiceError> {
-        let query = protocol::Query::Expiring { until_ms: self.routing.unix_ms() }.encode();
+        let (index, now_ms) = (reader.state().applied.index.0, self.routing.unix_ms());
+        let known = *route.unexpiring.lock();
+        if known.is_some_and(|(of_index, until_ms)| of_index == index && now_ms <= until_ms) {
+            return Ok((reader, false));
+        }
+        if !reader.is_covered_by(slots) {
+            return self.expires_by(route, reader, slots, now_ms).await;
+        }
+        let (reader, expires_soon) =
+            self.expires_by(route, reader, slots, now_ms + AHEAD_MS).await?;
+        if expires_soon {
+            return self.expires_by(route, reader, slots, now_ms).await;
+        }
+        *route.unexpiring.lock() = Some((index, now_ms + AHEAD_MS));
+        Ok((reader, false))
+    }
+
+    async fn expires_by(
+        &self,
+        route: &ShardRoute,
+        reader: ShardReader,
+        slots: &[Slot],
+        until_ms: u64,
+    ) -> Result<(ShardReader, bool), ServiceError> {
+        let query = protocol::Query::Expiring { until_ms }.encode();
         let request = bytes::Bytes::from(query);
         let (slots, tenant) = (slots.to_vec(), reader.tenant());
         let ask = move |reader: &ShardReader| {

@@ -13,6 +13,7 @@ use raft_kv_storage::{IndexedKey, Slot};
 
 use super::{
     PAGE_BYTES, PAGE_PAIRS, Pair, ScanRequest,
+    deadlines::Deadlines,
     local::{get_of, of_query, responses},
 };
 use crate::ServiceError;
@@ -51,6 +52,7 @@ pub(super) fn most_pairs(parts: &[(ShardReader, Vec<Slot>)]) -> Option<usize> {
 pub(super) fn read(
     shards: &[ShardReader],
     request: &ScanRequest,
+    deadlines: Option<&Deadlines>,
     most: usize,
 ) -> Result<(Vec<Pair>, Rest), ServiceError> {
     let limit = request.limit.map_or(usize::MAX, |limit| limit as usize);
@@ -82,7 +84,8 @@ pub(super) fn read(
         }
         // A slice would keep all answers of its batch.
         let value = Bytes::copy_from_slice(&answer[found.value]);
-        pairs.push(Pair { key: key.clone(), value, version: found.version, expires_at_ms: 0 });
+        let expires_at_ms = deadlines.map_or(0, |deadlines| deadlines.of(*shard, found.ttl_ms));
+        pairs.push(Pair { key: key.clone(), value, version: found.version, expires_at_ms });
     }
     Ok(if are_all { (pairs, Rest::Nothing) } else { unfinished(pairs) })
 }

@@ -6,6 +6,8 @@
 //! first key, so a short scan calls the plugin only for the slots that it has pairs of.
 //! It reads no chunk at all if the replicas' indexes of keys serve it (`indexed`).
 
+mod read_ahead;
+
 use std::{
     cmp::Reverse,
     collections::{BinaryHeap, VecDeque},
@@ -26,6 +28,8 @@ use crate::{
     ServiceError,
     admission::{Answers, Share},
 };
+
+pub(super) use read_ahead::ReadAhead;
 
 /// A page that has taken this long reads only small chunks: its pairs may lie among many tombstones.
 const SLOW_PAGE: Duration = Duration::from_millis(250);
@@ -51,6 +55,8 @@ pub(super) struct LocalScan {
     /// The most pairs for which an index would pay. None after the first page.
     short_pairs: Option<usize>,
     left: u64,
+    /// It continues the chunks of an earlier page, so another page probably follows its limit.
+    is_paged: bool,
     chunk_size: ChunkSize,
     page_began: Instant,
     /// Bytes of the buffered pairs, and their share of the response budget.
@@ -66,6 +72,7 @@ struct Row {
     value: Option<Bytes>,
     value_bytes: usize,
     version: u64,
+    expires_at_ms: u64,
 }
 
 impl Row {
@@ -111,6 +118,7 @@ impl LocalScan {
             unread,
             short_pairs,
             left,
+            is_paged: false,
             chunk_size,
             page_began: Instant::now(),
             waiting_bytes: 0,
@@ -145,7 +153,7 @@ impl LocalScan {
     pub(super) fn next_page(&mut self) -> Result<Vec<Pair>, ServiceError> {
         let mut page = self.read_page()?;
         if let Some(deadlines) = &self.deadlines {
-            deadlines.add_to(&mut page, &self.shards)?;
+            deadlines.complete(&mut page, &self.shards)?;
         }
         if self.left > 0 && !self.is_exhausted() {
             // Later snapshots may not fit this page, so these have to outlive splits, merges and moves.
@@ -158,7 +166,8 @@ impl LocalScan {
         self.page_began = Instant::now();
         let Some(most) = self.short_pairs.take() else { return self.merge_chunks(Vec::new()) };
         let start_bytes = self.request.prefix.len().max(self.request.after.len());
-        let (mut page, rest) = indexed::read(&self.shards, &self.request, most)?;
+        let (mut page, rest) =
+            indexed::read(&self.shards, &self.request, self.deadlines.as_ref(), most)?;
         self.left -= page.len() as u64;
         if let Some(last) = page.last() {
             self.request.after = last.key.clone();
@@ -291,7 +300,12 @@ impl LocalScan {
             Some(value) => value,
             None => self.read_value(place, &row.key)?,
         };
-        Ok(Some(Pair { key: row.key, value, version: row.version, expires_at_ms: 0 }))
+        Ok(Some(Pair {
+            key: row.key,
+            value,
+            version: row.version,
+            expires_at_ms: row.expires_at_ms,
+        }))
     }
 
     /// Reads a value that was too long to buffer, from the same snapshot.
@@ -312,7 +326,13 @@ impl LocalScan {
             let mut left = &of_shard[..];
             while !left.is_empty() {
                 let queries: Vec<Query> = left.iter().map(|place| self.query(*place)).collect();
-                let responses = responses(&self.shards[shard], &queries)?;
+                let answered = responses(&self.shards[shard], &queries);
+                if matches!(answered, Err(ServiceError::Plugin { .. }))
+                    && self.deadlines.as_mut().is_some_and(|deadlines| deadlines.fall_back(shard))
+                {
+                    continue;
+                }
+                let responses = answered?;
                 let (read, later) = left.split_at(responses.len());
                 for (place, response) in read.iter().zip(responses) {
                     self.take_chunk(*place, &response)?;
@@ -327,7 +347,7 @@ impl LocalScan {
         let slot = &self.slots[place];
         let max_rows = match self.answers.are_many() || self.page_began.elapsed() > SLOW_PAGE {
             true => self.chunk_size.first_pairs(),
-            false => self.chunk_size.grown_pairs(self.left),
+            false => self.chunk_size.grown_pairs(if self.is_paged { u64::MAX } else { self.left }),
         };
         let scan = protocol::Scan {
             prefix: &self.request.prefix,
@@ -335,18 +355,17 @@ impl LocalScan {
             max_rows,
             max_bytes: self.chunk_size.bytes(),
         };
-        Query {
-            slot: slot.slot,
-            request: protocol::Query::Scan(scan).encode().into(),
-            key: None,
-            caller: None,
-        }
+        let query = match self.deadlines.as_ref().is_some_and(|all| all.are_in_pages(slot.shard)) {
+            true => protocol::Query::ScanWithTtls(scan),
+            false => protocol::Query::Scan(scan),
+        };
+        Query { slot: slot.slot, request: query.encode().into(), key: None, caller: None }
     }
 
     /// Buffers a chunk's rows. They are copied, so that the response can be freed.
     fn take_chunk(&mut self, place: usize, response: &[u8]) -> Result<(), ServiceError> {
         let chunk = protocol::ScanPage::decode(response).map_err(ServiceError::foreign_response)?;
-        let slot = &mut self.slots[place];
+        let (slot, deadlines) = (&mut self.slots[place], self.deadlines.as_ref());
         slot.more = chunk.more();
         for row in chunk.rows() {
             let value = &response[row.value];
@@ -356,6 +375,7 @@ impl LocalScan {
                 value: held.then(|| Bytes::copy_from_slice(value)),
                 value_bytes: value.len(),
                 version: row.version,
+                expires_at_ms: deadlines.map_or(0, |all| all.of(slot.shard, row.ttl_ms)),
             };
             self.waiting_bytes += row.held_bytes();
             slot.chunk.push_back(row);

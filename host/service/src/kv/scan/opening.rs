@@ -47,9 +47,8 @@ pub(super) struct Snapshot {
 impl Part {
     pub(super) fn here(request: &ScanRequest, snapshots: Vec<Snapshot>, answers: &Answers) -> Self {
         let positions = snapshots.iter().map(|snapshot| snapshot.position).collect();
-        let deadlines = snapshots.first().filter(|_| request.one_moment).map(|first| Deadlines {
-            keyspace: first.keyspace,
-            unix_ms: snapshots.iter().map(|snapshot| snapshot.unix_ms).collect(),
+        let deadlines = snapshots.first().filter(|_| request.one_moment).map(|first| {
+            Deadlines::new(first.keyspace, snapshots.iter().map(|one| one.unix_ms).collect())
         });
         let shards = snapshots.into_iter().map(|one| (one.reader, one.slots)).collect();
         let scan = LocalScan::new(request.clone(), shards, deadlines, answers);
@@ -157,7 +156,13 @@ impl KvFront {
         let local = try_join_all(here).await?;
         let mut parts = try_join_all(elsewhere).await?;
         if !local.is_empty() {
-            parts.push(Part::here(request, local, answers));
+            let mut part = Part::here(request, local, answers);
+            if let Source::Here(Some(scan)) = &mut part.source
+                && !request.after.is_empty()
+            {
+                self.paging.resume(scan);
+            }
+            parts.push(part);
         }
         Ok(parts)
     }
