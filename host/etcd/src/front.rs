@@ -73,6 +73,7 @@ pub(crate) struct Tenant {
     pub last_write: Mutex<Option<Instant>>,
     pub long_work: LongWork,
     pub turns: kv::Turns,
+    pub counts: kv::Counts,
     pub exports: snapshot::Turns,
     pub auth: auth::Cache,
     pub calls: counters::Calls,

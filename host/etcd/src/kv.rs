@@ -1,6 +1,7 @@
 //! The service `KV`. Every call is a transaction of the plugin, whose ranges are completed here, in the
 //! state that it names. A short response is built [`whole`], and a [`long`] one is read while it is sent.
 
+mod counts;
 mod list;
 mod long;
 mod order;
@@ -24,6 +25,7 @@ use crate::{
     store::{Effect, Store, is_outdated},
 };
 
+pub(crate) use counts::Counts;
 pub use long::{LongAnswer, Pieces};
 pub(crate) use pages::{Pages, Turns};
 

@@ -127,6 +127,50 @@ async fn lists_are_bounded_by_grpc_and_not_by_the_memory_for_answers() {
     assert!(message.contains("2147483647 bytes"), "{message}");
 }
 
+/// Little fuel makes a query count at most 500 keys, so counting the rest for each page shows in the queries.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_pages_of_a_list_have_exact_counts_and_do_not_count_the_rest_again() {
+    const KEYS: usize = 8000;
+    let (node, mut random) = (bare_node(NodeOptions::new()), generator());
+    run(&node, "keyspace create one --plugin etcd --fuel 2000000");
+    let mut kv = fill(etcd_address(&node), KEYS, 1000).await;
+    let revision = kv.get("k", None).await.unwrap().header().unwrap().revision();
+    // Later writes must not change the counts of the list's revision.
+    kv.delete(key(KEYS - 1), None).await.unwrap();
+    let queries = || Metrics::of(&node).sum("raftkv_plugin_queries_total", &[]);
+    // With its values, a page of 200 pairs is a long response.
+    for (limit, keys_only, is_pinned) in
+        [(100_usize, true, true), (200, false, true), (100, true, false)]
+    {
+        let total = if is_pinned { KEYS } else { KEYS - 1 };
+        let (mut first, mut start, mut pages) = (0_usize, "k".to_owned(), 0.0);
+        let before = queries();
+        while first < total {
+            let options = GetOptions::new().with_range("l").with_limit(limit as i64);
+            let options = options.with_revision(if is_pinned { revision } else { 0 });
+            let options = if keys_only { options.with_keys_only() } else { options };
+            let page = kv.get(start, Some(options)).await.unwrap();
+            let keys = Vec::from_iter(page.kvs().iter().map(|kv| kv.key_str().unwrap().to_owned()));
+            assert_eq!(keys, Vec::from_iter((first..total).take(limit).map(key)));
+            assert_eq!(
+                (page.count(), page.more()),
+                ((total - first) as i64, total - first > limit)
+            );
+            let last = first + limit - 1;
+            (first, start) = match random.random_range(0..3) {
+                0 => (last + 1, key(last) + "\0"),
+                1 => (last, key(last)),
+                // Another node has served the pages between.
+                _ => (last + limit, key(last + limit)),
+            };
+            pages += 1.0;
+        }
+        // Counting the rest would take 8 queries for the average page.
+        let asked = queries() - before;
+        assert!(!keys_only || asked < 20.0 + 4.0 * pages, "{asked} queries for {pages} pages");
+    }
+}
+
 /// The plugin 0.1.0 has its responses built in memory. Little fuel gives the other one many pages.
 #[test]
 fn a_long_response_equals_one_that_is_built_whole() {

@@ -9,7 +9,7 @@ use raft_kv_plugin_etcd::protocol::{
 use tonic::Status;
 
 use super::{
-    limit_of, order,
+    counts, limit_of, order,
     pages::{Pages, Place, Turn},
     passes,
 };
@@ -56,6 +56,9 @@ impl List {
             }
         }
         let (places, more) = (kept.unwrap_or_default(), scan.passed > limit_of(range));
+        if more {
+            counts::note(&pages.store, range, at, (scan.count, &scan.last_key[..]));
+        }
         *room -= places.len();
         Ok(List { count: scan.count, more, bytes, scan: Scan::new(range, at), places, done: 0 })
     }
@@ -100,12 +103,15 @@ struct Scan {
     count: i64,
     /// The pairs that have passed the filters.
     passed: usize,
+    /// The key of the last pair so far that may be in the response.
+    last_key: Bytes,
     large_sort: Option<Turn>,
 }
 
 impl Scan {
     fn new(range: &RangeRequest, at: Position) -> Self {
-        Scan { range: range.clone(), read: range.read(at), count: 0, passed: 0, large_sort: None }
+        let (range, read) = (range.clone(), range.read(at));
+        Scan { range, read, count: 0, passed: 0, last_key: Bytes::new(), large_sort: None }
     }
 
     fn has_ended(&self) -> bool {
@@ -127,11 +133,21 @@ impl Scan {
         self.read.key = Bytes::copy_from_slice(&page.next);
         self.read.take = self.read.take.saturating_sub(entries.len() as u64);
         self.count += page.count;
+        if self.read.take == 0
+            && !entries.is_empty()
+            && !self.has_ended()
+            && let Some(count) = counts::of(&pages.store, &self.range, self.read.at).await?
+        {
+            (self.count, self.read.key) = (count, Bytes::new());
+        }
         entries.retain(|entry| passes(&self.range, &entry.kv));
         let wanted = limit_of(&self.range).saturating_sub(self.passed);
         self.passed += entries.len();
         if order::is_by_key(&self.range) {
             entries.truncate(wanted);
+        }
+        if let Some(last) = entries.last() {
+            self.last_key = Bytes::copy_from_slice(&last.kv.key);
         }
         Ok(entries)
     }

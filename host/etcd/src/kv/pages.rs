@@ -60,7 +60,7 @@ pub(super) struct Place {
 
 /// The reader of a response whose turn has come.
 pub(crate) struct Pages {
-    store: Store,
+    pub(super) store: Store,
     _turn: Turn,
 }
 

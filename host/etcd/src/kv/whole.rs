@@ -14,7 +14,7 @@ use raft_kv_plugin_etcd::protocol::{
 use raft_kv_service::{Consistency, ServiceError, Share, upgrade_command};
 use tonic::{Code, Status};
 
-use super::{Outcome, consistency, limit_of, passes};
+use super::{Outcome, consistency, counts, limit_of, passes};
 use crate::{
     api::{self, response_op::Response},
     error,
@@ -143,6 +143,13 @@ impl Results<'_> {
             (read.key, read.take) = (page.next, read.take.saturating_sub(page.kvs.len() as u64));
             self.read_bytes += size_of_pairs(&page.kvs);
             found.count += page.count;
+            if read.take == 0
+                && !page.kvs.is_empty()
+                && !read.key.is_empty()
+                && let Some(count) = Box::pin(counts::of(self.store, range, step.at)).await?
+            {
+                (found.count, read.key) = (count, Bytes::new());
+            }
             let read_pairs = page.kvs.len();
             page.kvs.retain(|kv| passes(range, kv));
             if page.kvs.len() < read_pairs && !read.key.is_empty() {
@@ -165,6 +172,9 @@ impl Results<'_> {
             if found.kvs.len() > 1 {
                 self.room.set(found.kvs.len() * size_of::<KeyValue>());
             }
+        }
+        if let Some(last) = found.kvs.last().filter(|_| found.more) {
+            counts::note(self.store, range, step.at, (found.count, &last.key[..]));
         }
         self.bytes += bytes;
         if range.keys_only {

@@ -17,6 +17,9 @@ const SEEK_WORK: u64 = 5_000;
 /// The work of loading and encoding a pair, beside its length.
 const PAIR_WORK: u64 = 3_000;
 
+/// A page with a limit counts this many further keys. Its reader may know how many follow, and else asks for them.
+const COUNTED_BEYOND: u64 = 256;
+
 /// The bounds of the pages in one reply.
 pub(super) struct Budget {
     bytes: u64,
@@ -121,7 +124,11 @@ fn walk(
         };
         let taken = version.filter(|_| page.count.unsigned_abs() < read.take);
         let bytes = |one: Version| if read.with_values { one.bytes } else { key.len() as u64 };
-        if budget.work == 0 || taken.is_some_and(|one| !budget.take(bytes(one) + PAIR_BYTES)) {
+        let beyond = page.count.unsigned_abs().saturating_sub(read.take);
+        if budget.work == 0
+            || (read.take > 0 && beyond == COUNTED_BEYOND)
+            || taken.is_some_and(|one| !budget.take(bytes(one) + PAIR_BYTES))
+        {
             page.next = Bytes::copy_from_slice(key);
             return false;
         }

@@ -126,7 +126,7 @@ fn read(
     let at = if range.revision > 0 { Position::after(range.revision) } else { now };
     let budget = budget.filter(|budget| !budget.is_spent());
     let page = budget.map(|budget| reads::page(context, &range.read(at), budget));
-    // Only the page that spends the budget has a next key, which the budget does not count.
+    // The budget does not count next keys. Few pages have one: each has spent the budget, or much of its work.
     let page = page.filter(|page| page.next.len() <= LONGEST_NEXT_KEY);
     Step { at, page, ..Step::default() }
 }
