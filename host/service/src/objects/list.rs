@@ -63,22 +63,39 @@ pub struct KeyPage {
     pub more: bool,
 }
 
-impl KeyPage {
+/// A page that is merged from others. A merge takes time for its own keys, and not for the page's.
+#[derive(Default)]
+struct Merged {
+    page: KeyPage,
+    bytes: usize,
+}
+
+impl Merged {
     /// Merges another page, and keeps only the leading keys that are known to have no gaps.
-    fn merge(&mut self, mut other: KeyPage, limit: usize) {
-        if other.keys.is_empty() {
-            return;
-        }
-        let ends = [&*self, &other].map(|page| page.keys.last().filter(|_| page.more));
+    fn merge(&mut self, other: KeyPage, limit: usize) {
+        let Merged { page, bytes } = self;
+        let ends = [&*page, &other].map(|page| page.keys.last().filter(|_| page.more));
         let end = ends.into_iter().flatten().min().cloned();
-        self.keys.append(&mut other.keys);
-        let (all, mut count, mut bytes) = (self.keys.len(), 0, 0);
-        self.keys.retain(|key| {
-            let fits = count < limit && bytes < PAGE_BYTES;
-            (count, bytes) = (count + 1, bytes + key.len());
-            fits && end.as_ref().is_none_or(|end| key <= end)
-        });
-        self.more = end.is_some() || self.keys.len() < all;
+        let is_within = |key: &String| end.as_ref().is_none_or(|end| key <= end);
+        for key in other.keys.into_iter().take_while(is_within) {
+            let length = key.len();
+            if page.keys.insert(key) {
+                *bytes += length;
+            }
+        }
+        page.more = end.is_some();
+        while let Some(last) = page.keys.last()
+            && (page.keys.len() > limit || *bytes - last.len() >= PAGE_BYTES || !is_within(last))
+        {
+            *bytes -= last.len();
+            page.keys.pop_last();
+            page.more = true;
+        }
+    }
+
+    /// Whether a key after this one may belong in the page.
+    fn reaches_beyond(&self, key: &str) -> bool {
+        !self.page.more || self.page.keys.last().is_some_and(|last| last.as_str() > key)
     }
 }
 
@@ -117,7 +134,7 @@ impl ObjectFront {
         let listing = Listing { prefix, after, limit, added, consistency, options };
         match consistency {
             Consistency::Linearizable => self.list_together(listing).await,
-            Consistency::Stale => self.fill_page(KeyPage::default(), &sources, listing).await,
+            Consistency::Stale => self.fill_page(Merged::default(), &sources, listing).await,
         }
     }
 
@@ -135,7 +152,7 @@ impl ObjectFront {
     /// Merges the first keys of these sources into a page.
     async fn fill_page(
         &self,
-        mut page: KeyPage,
+        mut page: Merged,
         sources: &[Source],
         listing: Listing<'_>,
     ) -> Result<KeyPage, ServiceError> {
@@ -152,16 +169,16 @@ impl ObjectFront {
                     page.merge(KeyPage { more: first.more && share == limit, ..first }, limit);
                 }
                 // A slot whose keys reach beyond the page has given enough.
-                fuller.retain(|(.., last)| !page.more || page.keys.last() > Some(last));
+                fuller.retain(|(.., last)| page.reaches_beyond(last));
             }
         }
         for (source, slot, last) in fuller {
-            if !page.more || page.keys.last() > Some(&last) {
+            if page.reaches_beyond(&last) {
                 let all = self.ask(source, slot, listing).await?;
                 all.into_iter().for_each(|all| page.merge(all, limit));
             }
         }
-        Ok(page)
+        Ok(page.page)
     }
 
     /// The first keys of each of some of a source's slots.
@@ -196,14 +213,14 @@ mod tests {
     use super::*;
 
     fn merged(pages: &[(&str, bool)], limit: usize) -> (String, bool) {
-        let mut all = KeyPage::default();
+        let mut all = Merged::default();
         for (keys, more) in pages {
             all.merge(
                 KeyPage { keys: keys.chars().map(String::from).collect(), more: *more },
                 limit,
             );
         }
-        (all.keys.into_iter().collect(), all.more)
+        (all.page.keys.into_iter().collect(), all.page.more)
     }
 
     #[test]
@@ -211,5 +228,7 @@ mod tests {
         assert_eq!(merged(&[("ad", false), ("", false), ("bz", false)], 4), ("abdz".into(), false));
         assert_eq!(merged(&[("ad", false), ("bz", false)], 3), ("abd".into(), true));
         assert_eq!(merged(&[("ac", true), ("bz", false), ("e", true)], 9), ("abc".into(), true));
+        assert_eq!(merged(&[("bz", false), ("ac", true)], 9), ("abc".into(), true));
+        assert_eq!(merged(&[("ab", false), ("ab", false)], 2), ("ab".into(), false));
     }
 }

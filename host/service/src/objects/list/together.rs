@@ -15,7 +15,7 @@ use raft_kv_storage::Slot;
 use raft_lite::{CommandFailure, GroupId, Rejection, RequestError};
 use tokio::time::timeout_at;
 
-use super::{KeyPage, Listing, ObjectFront, Source};
+use super::{KeyPage, Listing, Merged, ObjectFront, Source};
 use crate::{
     CallOptions,
     Consistency::Linearizable,
@@ -66,7 +66,7 @@ impl ObjectFront {
             search.prepare_retry().await?;
         };
         drop(search);
-        let (mut page, mut sources) = (KeyPage::default(), Vec::new());
+        let (mut page, mut sources) = (Merged::default(), Vec::new());
         for (opened, _) in shards {
             match opened {
                 Opened::Source(source) => sources.push(source),
@@ -171,7 +171,7 @@ impl ObjectFront {
         let mut answer = ListAnswer::default();
         let listed = async {
             answer.position = Some(self.take_snapshot(&mut source, options).await?);
-            self.fill_page(KeyPage::default(), &[source], listing).await
+            self.fill_page(Merged::default(), &[source], listing).await
         };
         match listed.await {
             Ok(page) => (answer.keys, answer.more) = (page.keys.into_iter().collect(), page.more),
