@@ -109,7 +109,7 @@ class Options:
         (1, 10), counts, "base, shards, transactions, cores, backup, keyspace-cost: shard counts"
     )
     trials: int = option(30, count, "tls: sets of new clusters; a confidence interval requires 10")
-    records: int = option(1_000_000, count, "real-size: records of 1 kB; large, cold and history have other defaults")
+    records: int = option(1_000_000, count, "real-size: records of 1 kB; other scenarios have their own defaults")
     settle: float = option(300.0, seconds, "real-size, large, history: longest wait for compactions after a run")
     systems: Sequence[str] = option(SYSTEMS, names(SYSTEMS), "real-size, overload, recovery: systems to measure")
     workloads: Sequence[str] = option(WORKLOADS, names(WORKLOADS), "real-size: workloads")

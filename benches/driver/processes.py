@@ -120,6 +120,11 @@ def cpu_seconds(pids: Iterable[int]) -> float:
     return sum(int(ticks) for pid in pids for ticks in _stat(pid)[11:15]) / os.sysconf("SC_CLK_TCK")
 
 
+def precise_cpu_seconds(pid: int) -> float:
+    """To the nanosecond, without children. The clock's number is that of Linux's `clock_getcpuclockid`."""
+    return time.clock_gettime((~pid << 3) | 2)
+
+
 def counter(pid: int | str, file: str, name: str) -> int:
     """The number after `name:` in a file of /proc/PID, or 0 if the process has ended."""
     with suppress(FileNotFoundError, ProcessLookupError):
