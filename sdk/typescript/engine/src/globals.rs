@@ -4,6 +4,7 @@
 
 mod collation;
 mod encoding;
+mod hashes;
 mod url;
 pub mod zones;
 
@@ -23,6 +24,7 @@ pub fn natives<'js>(ctx: &Ctx<'js>) -> Result<Object<'js>> {
         },
         "encode" => encoding::encode,
         "decode" => encoding::decode,
+        "hash" => hashes::hash,
         "parseUrl" => url::parse,
         "changeUrl" => url::change,
         "punycode" => |label: String| idna::punycode::encode_str(&label),
