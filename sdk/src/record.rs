@@ -55,6 +55,7 @@ mod write;
 use std::collections::BTreeMap;
 
 pub use self::account::shown;
+pub(crate) use self::outcome::TURN_BEGINS;
 pub use self::outcome::{Differences, Ending, FaultKind, Message, Outcome};
 pub use self::parse::{FileError, ParseError};
 pub use self::ranges::{Ranges, Unrecorded};

@@ -2,12 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use super::{Call, Entry};
 use crate::codes;
 
 /// A node cuts a failure's message to this length, and a test host does not.
 const MAX_MESSAGE_LEN: usize = 4 << 10;
 /// The codes with which the SDK reports a fault of the plugin or of its data.
 const FAULT_CODES: [u32; 3] = [codes::OBJECT + 500, codes::UNREADABLE, codes::UNWRITABLE];
+/// The code of a full outbox, for which a timer only waits.
+const NO_ROOM_CODE: u32 = codes::OBJECT + 429;
+/// The beginning of a turn's first query.
+pub(crate) const TURN_BEGINS: &[u8] = b"$turn n";
 /// The beginning of the answer of a workflow's turn that holds its run.
 const FAULTY_TURN: &[u8] = b"$turn f";
 
@@ -28,6 +33,8 @@ pub struct Outcome {
     pub wake_ms: Option<u64>,
     /// Set if the rows were first migrated to another layout: the writes and the wake time are then not compared.
     pub has_incomparable_writes: bool,
+    /// Set by [`judged`](Self::judged) if its answer or refusal is a fault for its kind of call.
+    pub is_stuck: bool,
 }
 
 /// The result of a call.
@@ -179,14 +186,28 @@ impl Differences {
 }
 
 impl Outcome {
+    /// Marks the faults that depend on the call: a workflow's turn that holds its run, and a refused timer, which has
+    /// no caller to tell. A timer that waits for room in the outbox has no fault.
+    #[must_use]
+    pub fn judged(self, call: &Call) -> Self {
+        let is_stuck = match (call.entry, &self.ending) {
+            (Entry::Wake, Ending::Refusal { code, .. }) => *code != NO_ROOM_CODE,
+            (Entry::Query, Ending::Answer(answer)) => {
+                call.input.starts_with(TURN_BEGINS) && answer.starts_with(FAULTY_TURN)
+            }
+            _ => false,
+        };
+        Self { is_stuck, ..self }
+    }
+
     /// The kind of its fault. These count as panics: an object's internal error (status 500), a value that the SDK
-    /// cannot decode or encode, and a workflow's turn that holds its run. Other refusals are no faults.
+    /// cannot decode or encode, and the endings that [`judged`](Self::judged) marks. Other refusals are no faults.
     #[must_use]
     pub fn fault(&self) -> Option<FaultKind> {
         match &self.ending {
-            Ending::Answer(answer) => answer.starts_with(FAULTY_TURN).then_some(FaultKind::Panic),
-            Ending::Refusal { code, .. } => FAULT_CODES.contains(code).then_some(FaultKind::Panic),
             Ending::Fault { kind, .. } => Some(*kind),
+            Ending::Refusal { code, .. } if FAULT_CODES.contains(code) => Some(FaultKind::Panic),
+            _ => self.is_stuck.then_some(FaultKind::Panic),
         }
     }
 

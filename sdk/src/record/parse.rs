@@ -79,7 +79,8 @@ impl Record {
         };
         record.rows = lines.each("row", row)?.into_iter().collect();
         record.send_results = lines.each("send-result", Fields::number)?;
-        (record.call, record.outcome) = (lines.call()?, lines.outcome()?);
+        record.call = lines.call()?;
+        record.outcome = lines.outcome()?.judged(&record.call);
         record.backtrace = lines.each("frame", Fields::name)?;
         lines.one("end", |_| Some(()))?;
         if lines.is_at_end() { Ok(record) } else { Err(lines.error("text follows the line `end`")) }
@@ -226,6 +227,7 @@ impl<'a> Lines<'a> {
             messages: self.each("sent", Fields::message)?,
             wake_ms: self.optional("armed", Fields::number)?,
             has_incomparable_writes: self.optional("incomparable", |_| Some(()))?.is_some(),
+            is_stuck: false,
         };
         self.one("done", |_| Some(()))?;
         Ok(outcome)

@@ -62,6 +62,7 @@ fn outcome(random: &mut Random) -> Outcome {
         }),
         wake_ms: maybe(random, Random::next_u64),
         has_incomparable_writes: random.below(2) == 0,
+        is_stuck: false,
     }
 }
 
@@ -71,6 +72,7 @@ fn record(seed: u8) -> Record {
     for (start, end) in several(random, |it| (bytes(it), maybe(it, bytes))) {
         known.add(&start, end.as_deref());
     }
+    let call = call(random);
     Record {
         plugin: Plugin {
             name: text(random),
@@ -84,8 +86,8 @@ fn record(seed: u8) -> Record {
         known,
         rows: several(random, |it| (bytes(it), bytes(it))).into_iter().collect(),
         send_results: several(random, |it| it.below(6) as u32),
-        call: call(random),
-        outcome: outcome(random),
+        outcome: outcome(random).judged(&call),
+        call,
         backtrace: several(random, text),
     }
 }
@@ -202,6 +204,27 @@ fn each_part_alone_is_a_difference_and_is_accounted_for() {
         assert!(account.contains(words), "{account}");
         assert!(!other.passes(&plain));
         assert_eq!(plain.passes(&other), part == "faults");
+    }
+}
+
+#[test]
+fn a_refused_timer_and_a_held_run_are_faults_but_the_same_endings_of_other_calls_are_not() {
+    let held = || Ending::Answer("$turn fits step is gone".into());
+    let refusal = |code| Ending::Refusal { code, message: "no".into() };
+    for (entry, input, ending, is_fault) in [
+        (Entry::Query, "$turn n12345678", held(), true),
+        (Entry::Query, "get k", held(), false),
+        (Entry::Apply, "$turn n12345678", held(), false),
+        (Entry::Wake, "", refusal(1_000_409), true),
+        (Entry::Wake, "", refusal(1_000_429), false),
+        (Entry::Apply, "", refusal(1_000_409), false),
+    ] {
+        let call = Call { entry, input: input.into(), ..Call::default() };
+        let outcome = Outcome { ending, ..Outcome::default() };
+        let file = Record { call, outcome, ..Record::default() }.to_string();
+        let recorded = Record::parse(file.as_bytes()).unwrap().outcome;
+        assert_eq!(recorded.passes(&recorded), !is_fault, "{file}");
+        assert_eq!(Outcome::default().passes(&recorded), is_fault, "{file}");
     }
 }
 

@@ -93,7 +93,7 @@ impl Effects {
             events: self.events.iter().map(|it| (it.topic.clone(), it.data.clone())).collect(),
             messages: self.sent.iter().map(message).collect(),
             wake_ms: self.wake_ms,
-            has_incomparable_writes: false,
+            ..Outcome::default()
         }
     }
 }

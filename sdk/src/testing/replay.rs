@@ -10,11 +10,11 @@ use super::command::{Command, Effects};
 use super::outbox::Load;
 use crate::mail::{self, Origin};
 use crate::native::Backend;
-use crate::record::{Call, Differences, Entry, Mail, Outcome, Ranges, Record, Unrecorded};
+use crate::record::{
+    Call, Differences, Entry, Mail, Outcome, Ranges, Record, TURN_BEGINS, Unrecorded,
+};
 use crate::{Context, Failure, Layout, Response, StateMachine, Wake};
 
-/// The beginning of a turn's first query.
-const TURN_BEGINS: &[u8] = b"$turn n";
 /// The answer that asks for another query, and the beginning of that query.
 const TURN_GOES_ON: &[u8] = b"$turn m";
 
@@ -108,7 +108,8 @@ impl<M: StateMachine> TestHost<M> {
         } else {
             self.run_with_turn(&call, &mut scene, wake)
         };
-        let outcome = Outcome { has_incomparable_writes: is_migrated, ..effects.outcome(&result) };
+        let mut outcome = effects.outcome(&result).judged(&call);
+        outcome.has_incomparable_writes = is_migrated;
         self.keep(effects);
         Replayed { differences: outcome.differences(&recorded), call, outcome, recorded }
     }
