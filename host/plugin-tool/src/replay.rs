@@ -12,6 +12,7 @@ use raft_kv_sdk::record::{Call, Ending, Outcome, Plugin, Record, Unrecorded, sho
 use serde_json::{Value, json};
 
 use self::storage::RecordedStorage;
+use crate::start::use_real_slots;
 
 /// The names of the two outcomes.
 const SIDES: [&str; 2] = ["recorded", "this build"];
@@ -78,8 +79,7 @@ pub fn run(
             [&record.plugin.name, &manifest.name].map(|it| shown(it.as_bytes()));
         return Err(ReplayError::OtherPlugin { recorded, built });
     }
-    // A call without a number of slots is a test's, in slot 0.
-    engine.set_slot_rule(|key, slots| raft_kv_topology::slot_of(key, slots.max(1)).0);
+    use_real_slots(engine);
     let limits = Limits {
         fuel_per_command: record.fuel_limit,
         memory_bytes: usize::try_from(record.memory_bytes).unwrap_or(usize::MAX),
@@ -139,7 +139,7 @@ impl Runner<'_> {
         let invocation = Invocation::from_record(call);
         let rerun =
             self.executor.rerun(self.module, &self.limits, &invocation, Box::new(storage))?;
-        Ok((rerun.outcome, RecordedStorage::back(rerun.storage)))
+        Ok((rerun.outcome.judged(call), RecordedStorage::back(rerun.storage)))
     }
 }
 

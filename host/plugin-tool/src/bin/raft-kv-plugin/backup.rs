@@ -13,7 +13,11 @@ use clap::Args;
 use raft_kv_backup::{Error, Identities, Options, Part, Reader};
 use raft_kv_engine::{LocalPlugin, LocalSwitch, limits_of};
 use raft_kv_interface::Interface;
-use raft_kv_plugin_tool::{commands::Script, describe, start::Start};
+use raft_kv_plugin_tool::{
+    commands::Script,
+    describe,
+    start::{Start, use_real_slots},
+};
 use raft_kv_proto::slot_of;
 use raft_kv_sandbox::{Manifest, MemoryStorage, PluginEngine, PluginModule};
 use raft_kv_storage::Allowance;
@@ -27,7 +31,7 @@ const MAX_BYTES: u64 = 256 << 20;
 
 #[derive(Debug, Default, Args)]
 pub(super) struct Backup {
-    /// Begin with the rows, configuration, limits and time of a backup: its folder, the newest of a series or of a followed copy, or s3://BUCKET/PREFIX
+    /// Begin with the rows, configuration, limits and time of a backup: its folder, the newest of several backups, the newest moment of a continuous backup, or s3://BUCKET/PREFIX
     #[arg(long, value_name = "BACKUP", requires = "module")]
     from: Option<PathBuf>,
     /// Decrypt the backup with the secret keys of age in this file
@@ -75,6 +79,7 @@ impl Backup {
     ) -> Result<(), Failure> {
         let Some(folder) = &self.from else { return Ok(()) };
         let _waiting = Waiting::on("the backup's rows");
+        use_real_slots(subject.engine);
         let commands = scripts.iter().flat_map(|script| &script.commands);
         let keys = BTreeSet::from_iter(commands.map(|command| command.key.clone()));
         let work = private_folder()?;
@@ -183,7 +188,7 @@ impl Saved {
             }
             switch.allow_breaking = true;
         }
-        // The calls that set the wake times are none of the file's.
+        // The calls that set the wake times are not the file's commands.
         self.start.storage.take_sealed();
         Ok(())
     }
