@@ -3,7 +3,7 @@
 mod examples;
 mod verdict;
 
-use std::{io, process, time::Duration};
+use std::{collections::BTreeMap, io, process, time::Duration};
 
 use clap::Args;
 use raft_kv_client::{
@@ -52,8 +52,29 @@ pub(super) struct Trial {
     /// The new version's methods and workflows that saw no call.
     uncalled: Vec<String>,
     examples: Vec<Example>,
-    /// The nodes and shards that the trial lacked at its end.
+    /// The nodes that the trial lacked at any time, and the shards that it lacked at its end.
     gaps: Vec<String>,
+}
+
+/// The reasons why a trial may lack calls. The last poll does not have them all: a node's restart is reported
+/// only once, and the poll that stops the trial names no shards.
+#[derive(Default)]
+struct Gaps {
+    by_node: BTreeMap<String, String>,
+    of_shards: Vec<String>,
+}
+
+impl Gaps {
+    fn note(&mut self, poll: &PollCallsResponse) {
+        self.by_node.extend(poll.missing.clone());
+        self.of_shards.clone_from(&poll.waiting);
+    }
+
+    fn end_with(mut self, last: &PollCallsResponse) -> Vec<String> {
+        self.by_node.extend(last.missing.clone());
+        let nodes = self.by_node.iter().map(|(node, why)| format!("node {node}: {why}"));
+        nodes.chain(self.of_shards).collect()
+    }
 }
 
 impl Deploy {
@@ -69,9 +90,9 @@ impl Deploy {
         let mut interrupts = Interrupts::catch()
             .map_err(|error| Failure::Here(format!("cannot catch Ctrl-C: {error}")))?;
         say(&format!("shadow trial for {}; Ctrl-C ends it", duration::format(time)))?;
-        let mut recording = client.admin().shadow(activation);
+        let (mut recording, mut gaps) = (client.admin().shadow(activation), Gaps::default());
         let watched = tokio::select! {
-            watched = self.watch(&mut recording, time, &mut examples) => watched,
+            watched = self.watch(&mut recording, time, &mut examples, &mut gaps) => watched,
             () = interrupts.next() => Err(interrupted()),
         };
         interrupts.end_program();
@@ -81,7 +102,8 @@ impl Deploy {
         };
         examples.keep(&last.calls)?;
 
-        let trial = Trial::of(&last, interface, examples.into_saved(), &self.shadow.accepted);
+        let (saved, gaps) = (examples.into_saved(), gaps.end_with(&last));
+        let trial = Trial::of((&last, gaps), interface, saved, &self.shadow.accepted);
         trial.show()?;
         examples::show(&trial.examples, &self.source)?;
         let ended = match trial.verdict {
@@ -103,6 +125,7 @@ impl Deploy {
         recording: &mut Recording,
         time: Duration,
         examples: &mut Examples,
+        gaps: &mut Gaps,
     ) -> Result<(), Failure> {
         let waiting = Waiting::on("the shadow trial");
         let (asked, mut answered, mut begun) = (Instant::now(), None::<Instant>, None::<Instant>);
@@ -110,6 +133,7 @@ impl Deploy {
             match recording.poll().await {
                 Ok(poll) => {
                     examples.keep(&poll.calls)?;
+                    gaps.note(&poll);
                     waiting.tell(&progress(&poll));
                     answered = Some(Instant::now());
                     begun = begun.or(answered.filter(|_| poll.waiting.is_empty()));
@@ -174,7 +198,7 @@ impl Interrupts {
 
 impl Trial {
     fn of(
-        last: &PollCallsResponse,
+        (last, gaps): (&PollCallsResponse, Vec<String>),
         interface: Option<&Interface>,
         examples: Vec<Example>,
         accepted: &Accepted,
@@ -182,9 +206,6 @@ impl Trial {
         let methods = Vec::from_iter(last.methods.iter().map(Counts::of));
         let mut uncalled = interface.map(methods_of).unwrap_or_default();
         uncalled.retain(|name| !methods.iter().any(|one| one.method == *name && one.calls > 0));
-        let silent = last.missing.iter().map(|(node, why)| format!("node {node}: {why}"));
-        let mut gaps = Vec::from_iter(silent.chain(last.waiting.iter().cloned()));
-        gaps.sort();
         let verdict = Verdict::of(&methods, !gaps.is_empty(), accepted);
         Trial { verdict, methods, uncalled, examples, gaps }
     }
@@ -244,4 +265,22 @@ fn methods_of(interface: &Interface) -> Vec<String> {
     all.sort();
     all.dedup();
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restarted_node_and_a_shard_that_is_still_left_out_are_gaps() {
+        let (mut gaps, mut poll) = (Gaps::default(), PollCallsResponse::default());
+        poll.missing.insert("n2".to_owned(), "it restarted".to_owned());
+        poll.waiting.push("a.1 has no leader".to_owned());
+        gaps.note(&poll);
+        poll.missing.clear();
+        poll.waiting[0] = "a.2 has no leader".to_owned();
+        gaps.note(&poll);
+        let all = gaps.end_with(&PollCallsResponse::default());
+        assert_eq!(all, ["node n2: it restarted", "a.2 has no leader"]);
+    }
 }
