@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_out_the_same_is_counted() {
+    fn equal_outcomes_are_counted() {
         let report = compared(
             "row 3 6b 76; apply 3 1 0 0 SEED 61; ok 61; wrote 61 61; done; row 3 61 -; \
              apply 3 2 0 0 SEED .; ok .; wrote . .; done; apply 3 3 0 0 SEED 62",
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_out_differently_is_told_with_both_sides() {
+    fn a_difference_is_reported_with_both_sides() {
         for (lines, words) in [
             ("apply 3 7 0 0 SEED 61; ok 62; wrote 61 61; done", r#"natively it answers "b""#),
             ("apply 3 7 0 0 SEED 61; ok 61; done", r#"it answers "a"; writes "a" = "a""#),
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_none_is_told() {
+    fn a_malformed_line_is_reported_with_its_number() {
         for (text, line) in [
             ("machine m\nwrote 61 61", 2),
             ("apply 1 1 0 0 00 61", 1),

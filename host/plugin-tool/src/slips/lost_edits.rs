@@ -320,7 +320,8 @@ impl<'a> Search<'_, 'a> {
         }
     }
 
-    /// Declares the variables of a pattern. The compiler warns of a needless `mut`, so each is an edit.
+    /// Declares the variables of a pattern. A variable that is declared `mut` counts as edited, because the compiler
+    /// warns of an unused `mut`.
     fn bind(&mut self, pattern: &mut Pat, origin: Option<Origin>) {
         struct Names(Vec<(Ident, bool)>);
         impl VisitMut for Names {
