@@ -156,6 +156,7 @@ check_tools() {
     check_node
     has curl || need "the documentation's examples use it" curl
     has xz || need "recorded modules are compressed" xz-utils
+    has clang && has wasm-ld || need "tests build plugins in C" clang lld
     has openssl || need "tests make certificates with it" openssl
     has ip || [ -x /usr/sbin/ip ] || need "tests create network namespaces" iproute2
 }

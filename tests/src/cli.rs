@@ -21,6 +21,19 @@ pub struct Ran {
 }
 
 impl Ran {
+    /// Runs a program to its end.
+    ///
+    /// # Panics
+    /// If it cannot be run or is ended by a signal.
+    pub fn of(program: &mut Command) -> Self {
+        let output = program.output().expect("the program can be run");
+        Ran {
+            code: output.status.code().expect("no signal ended the program"),
+            stdout: output.stdout,
+            stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
+        }
+    }
+
     /// Its stdout as text.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.stdout).into_owned()
@@ -53,13 +66,7 @@ pub fn run<A: AsRef<OsStr>>(endpoint: &str, arguments: impl IntoIterator<Item = 
 /// If it cannot be run or is ended by a signal.
 pub fn offline(command: &str, data_dir: &Path, arguments: &[&str]) -> Ran {
     let mut program = Command::new(binary("raft-kv"));
-    program.arg(command).arg("--data-dir").arg(data_dir).args(arguments);
-    let output = program.output().expect("the program can be run");
-    Ran {
-        code: output.status.code().expect("no signal ended the program"),
-        stdout: output.stdout,
-        stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
-    }
+    Ran::of(program.arg(command).arg("--data-dir").arg(data_dir).args(arguments))
 }
 
 /// Runs `raft-kv-client` with these bytes on stdin.

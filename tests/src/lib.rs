@@ -46,6 +46,7 @@ pub mod prefix;
 pub mod preload;
 mod proxy;
 mod registers;
+pub mod reruns;
 mod resolver;
 mod shared;
 mod shop;

@@ -3,7 +3,11 @@
 use std::{fs, process::Command, time::SystemTime};
 
 use raft_kv_sdk::prelude::{DateTime, Utc};
-use raft_kv_tests::{Cluster, workspace};
+use raft_kv_tests::{
+    Cluster,
+    reruns::{Trial, post},
+    workspace,
+};
 use serde_json::Value;
 
 use crate::objects::{client, edit, tool};
@@ -52,5 +56,11 @@ async fn a_counter_in_go_keeps_three_replicas_equal() {
     assert_eq!(json(&counters.query("visits", "").await.unwrap()), second);
     assert!(client(&endpoints, "--keyspace counter plugin logs").contains("visits is now 5"));
     cluster.wait_until_ready();
+    cluster.wait_for_connections();
+    let mut deploy = tool(folder.path(), &format!("deploy counter.wasm --endpoints {endpoints}"));
+    Trial::of_itself(&mut deploy, &["(command)", "(query)"], |_| {
+        post(cluster.node(1), "counter/apply/visits", "1");
+        post(cluster.node(1), "counter/query/visits", "");
+    });
     cluster.assert_replicas_identical().await;
 }

@@ -3,15 +3,19 @@
 mod agreement;
 mod builds;
 mod cluster;
+mod debugging;
+mod examples;
 mod failures;
 mod following;
 mod globals;
 mod grpc;
+mod hashes;
 mod held;
 mod indexes;
 mod json;
 mod kit;
 mod language;
+mod locals;
 mod meaning;
 mod messages;
 mod patterns;
@@ -19,6 +23,7 @@ mod programs;
 mod questions;
 mod requests;
 mod rows;
+mod shadow;
 mod sleepers;
 mod state;
 mod timers;
@@ -76,6 +81,16 @@ impl Project {
 
     fn write(&self, source: &str) {
         fs::write(self.folder.join("src/index.ts"), source).unwrap();
+    }
+
+    /// Builds a source as this version, and keeps its module as `VERSION.wasm`.
+    fn build_as(&self, version: &str, source: &str) {
+        self.write(source);
+        self.npm(&format!("pkg set version={version}"));
+        stdout_of(&mut self.tool("build"));
+        let module = self.folder.join("target").join(self.folder.file_name().unwrap());
+        fs::copy(module.with_extension("wasm"), self.folder.join(format!("{version}.wasm")))
+            .unwrap();
     }
 
     fn edit(&self, file: &str, from: &str, to: &str) {

@@ -1,5 +1,8 @@
 //! `new`, `build`, `dev` and `deploy`, with ordinary crates.
 
+mod in_c;
+mod reruns;
+
 use std::{
     fs::{self, File},
     path::{Path, PathBuf},
