@@ -27,6 +27,20 @@ fn the_tutorial_deploys_upgrades_and_rolls_back_seat_booking() {
     run(&Page::read("docs/write-a-plugin.md").steps(), node.address(), WITHIN);
 }
 
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn the_page_on_shadow_trials_stops_a_bug_in_typescript() {
+    let node = Node::start();
+    run(&Page::read("docs/shadow.md").steps(), node.address(), WITHIN);
+}
+
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn the_page_on_debugging_replays_and_mends_a_fault_in_typescript() {
+    let node = Node::start();
+    run(&Page::read("docs/debugging.md").steps(), node.address(), WITHIN);
+}
+
 /// Runs a command that keeps its terminal in the background, and waits until `ready` succeeds or the
 /// command ends. Its output is in the file `$log`.
 fn in_another_terminal(steps: &mut [Step], command: &str, options: &str, ready: &str) {
