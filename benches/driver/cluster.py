@@ -6,7 +6,7 @@ import shutil
 import ssl
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
@@ -101,6 +101,19 @@ class Cluster:
             return ""
         finally:
             connection.close()
+
+    def post_json(self, path: str, body: object) -> Any:
+        """For a cluster without TLS and users."""
+        with closing(HTTPConnection("127.0.0.1", self.nodes[0].port, timeout=30)) as connection:
+            try:
+                connection.request("POST", path, json.dumps(body), {"content-type": "application/json"})
+                response = connection.getresponse()
+                answer = response.read().decode()
+            except (OSError, HTTPException) as error:
+                raise RunError(f"{self.folder.name} does not answer POST {path}: {error!r}") from None
+        if response.status != 200:
+            raise RunError(f"{self.folder.name} answers POST {path} with {response.status}: {answer}")
+        return json.loads(answer)
 
     def get_json(self, path: str) -> Any:
         body = self.get(path)

@@ -42,6 +42,7 @@ SIZES: dict[str, dict[str, Any]] = {
     "overload": {"rounds": 1, "duration": 16.0},
     "backup": {},
     "history": {"duration": 5.0},
+    "shadow": {"duration": 2.5},
     "recovery": {"rounds": 1, "duration": 35.0},
     "strain": {"rounds": 1, "duration": 15.0},
     "tls": {"trials": 10, "rounds": 1, "duration": 0.5},

@@ -129,7 +129,7 @@ fn the_whole_page_is_of_one_build_and_lists_its_losses() {
     let path = |name: &str| folder.path().join(name);
     let marked = |name: &str| format!("<!-- {name}: begin -->\nstale\n<!-- {name}: end -->\n");
     let sections = "origin losses objects comparison real-size cores clients workflows transactions messages live \
-        sleepers age cold shards scale-out watch etcd-api etcd-watches figures keyspaces keyspace-cost overload backup history recovery strain tls plugin-cost large";
+        sleepers age cold shards scale-out watch etcd-api etcd-watches figures keyspaces keyspace-cost overload backup history shadow recovery strain tls plugin-cost large";
     fs::create_dir(path("docs")).unwrap();
     fs::create_dir(path("page")).unwrap();
     fs::write(path("docs/page.md"), sections.split(' ').map(marked).collect::<String>()).unwrap();
