@@ -8,6 +8,7 @@ import * as esbuild from "esbuild";
 
 import type { Description, Lines } from "../src/description.js";
 import { optionalGlobals } from "./globals.js";
+import { withVars } from "./locals.js";
 import { ENTRY, Fault, LIBRARY, remedyForModule } from "./project.js";
 import { type Origin, withShields } from "./shields.js";
 
@@ -32,11 +33,11 @@ const withoutNode: esbuild.Plugin = {
 /** `library` is the folder with the library's sources. */
 export async function bundle(library: string, description: Description): Promise<{ code: string; hasZones: boolean }> {
   const plain = await bundleWith([], library, description);
-  const { files, hasZones } = optionalGlobals(plain.code);
+  const { files, hasZones } = optionalGlobals(plain.code, ownCode(plain, library));
   const { code: bundled, map } = files.length > 0 ? await bundleWith(files, library, description) : plain;
   const [sources, mappings] = [map.sources.map((file) => sourceOf(file, library)), decode(map.mappings)];
   const origins = sources.map(({ origin }) => origin);
-  const code = description.$workflows ? withShields(bundled, mappings, origins) : bundled;
+  const code = withVars(description.$workflows ? withShields(bundled, mappings, origins) : bundled);
   const table = JSON.stringify(JSON.stringify(lines(sources, mappings)));
   const hash = createHash("sha256").update(code).digest().readUInt32BE() || 1;
   return { code: `__raftkv.lines = ${table}; __raftkv.code = ${String(hash)};\n${code}`, hasZones };
@@ -101,6 +102,13 @@ function sourceOf(mapped: string, library: string): Source {
   if (name === "<stdin>" || path.resolve(name).startsWith(library + path.sep)) return { origin: "library", name };
   const inPackage = /.*node_modules\/((@[^/]+\/)?[^/]+)/.exec(name)?.[1];
   return inPackage === undefined ? { origin: "author", name } : { origin: "package", name: `the package ${inPackage}` };
+}
+
+/** The lines of a bundle that come from the author's files. */
+function ownCode({ code, map }: Bundled, library: string): string {
+  const [mappings, origins] = [decode(map.mappings), map.sources.map((file) => sourceOf(file, library).origin)];
+  const isOwn = (line: number): boolean => mappings[line]?.some(([, source = -1]) => origins[source] === "author") ?? false;
+  return code.split("\n").filter((_, line) => isOwn(line)).join("\n");
 }
 
 /** The table is part of the image, so it has no lines of packages. It precedes the bundle, as line 1. */

@@ -17,13 +17,16 @@ const UNDECIDED =
   'Packages for time zones then fail or give wrong answers: under "raftkv", ' +
   'put "intl": true to define it, or "intl": false to keep the fallback';
 
-export function optionalGlobals(code: string): { files: string[]; hasZones: boolean } {
+/** `ownCode` is the author's part of the bundle. */
+export function optionalGlobals(code: string, ownCode: string): { files: string[]; hasZones: boolean } {
   const files = Object.keys(BY_NAME).filter((file) => BY_NAME[file]?.test(code));
   const hasIntl = setting("intl") ?? needsIntl(code);
   const hasDates = /\btoLocale(Date|Time)?String\b/.test(code) && (hasIntl || /\btimeZone\b/.test(code));
   if (hasIntl) files.push("globals/intl.ts");
   if (isSet("intl")) files.push("globals/intl-refusals.ts");
   if (hasDates) files.push("globals/dates.ts");
+  // It has only hashes, so a package that tests for it keeps its fallback unless the author asks.
+  if (/\bsubtle\b/.test(ownCode)) files.push("globals/subtle.ts");
   return { files, hasZones: hasIntl || hasDates };
 }
 

@@ -4,7 +4,7 @@ import { isBuiltin } from "node:module";
 import path from "node:path";
 import ts from "typescript";
 
-import { NO_FILES, NO_NETWORK, NO_NODE, NO_SUBTLE, REFUSED_GLOBALS, remedyForGlobal } from "../src/remedies.js";
+import { NO_FILES, NO_NETWORK, NO_NODE, REFUSED_GLOBALS, remedyForGlobal } from "../src/remedies.js";
 
 /** The file whose default export is the object's class. A test may name another. */
 export const ENTRY = process.env["RAFTKV_ENTRY"] ?? "src/index.ts";
@@ -211,7 +211,6 @@ function describe({ file, start = 0, length = 0, messageText }: ts.Diagnostic): 
   const word = source.slice(start, start + length).replace(/["']/g, "");
   let remedy: string | undefined;
   if (message.startsWith("Cannot find name") && remedyForGlobal(word)) remedy = remedyForGlobal(word);
-  else if (word === "subtle" && message.includes("randomUUID")) remedy = NO_SUBTLE;
   else if (message.startsWith("Cannot find") && isBuiltin(word)) remedy = remedyForModule(word);
   const hint = hintForWorkflows(message, source) || hintForMessages(message, source);
   const text = remedy ? `${word}: ${remedy}` : message;

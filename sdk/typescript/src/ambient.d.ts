@@ -26,7 +26,31 @@ declare const console: Record<
 declare const crypto: {
   randomUUID(): string;
   getRandomValues<T extends ArrayBufferView>(array: T): T;
+  /** For workflows and packages. A method cannot wait, so it uses `digest` and `hmac` of "raftkv-plugin". */
+  readonly subtle: {
+    digest(algorithm: string | { name: string }, data: ArrayBuffer | ArrayBufferView): Promise<ArrayBuffer>;
+    importKey(
+      format: "raw",
+      key: ArrayBuffer | ArrayBufferView,
+      algorithm: { name: "HMAC"; hash: string | { name: string }; length?: number },
+      extractable: boolean,
+      usages: ("sign" | "verify")[],
+    ): Promise<RaftKvHmacKey>;
+    sign(algorithm: "HMAC" | { name: "HMAC" }, key: RaftKvHmacKey, data: ArrayBuffer | ArrayBufferView): Promise<ArrayBuffer>;
+    verify(
+      algorithm: "HMAC" | { name: "HMAC" },
+      key: RaftKvHmacKey,
+      signature: ArrayBuffer | ArrayBufferView,
+      data: ArrayBuffer | ArrayBufferView,
+    ): Promise<boolean>;
+  };
 };
+
+interface RaftKvHmacKey {
+  readonly type: "secret";
+  readonly algorithm: { name: "HMAC"; hash: { name: string }; length: number };
+  readonly usages: string[];
+}
 
 declare class TextEncoder {
   readonly encoding: string;

@@ -3,6 +3,8 @@
 export { days, hours, minutes, seconds } from "./cx.js";
 export type { Cx, QueryCx, Timer } from "./cx.js";
 export { Conflict, Forbidden, Internal, Invalid, NotFound, NotSent, Precondition, Refusal } from "./errors.js";
+export { digest, hmac } from "./hashes.js";
+export type { HashAlgorithm } from "./hashes.js";
 export type { HttpCall, HttpOptions, HttpResponse, KvAnswer, Message, OtherKeyspace, Outcome, Sender } from "./messages/types.js";
 export type { Pending } from "./pending.js";
 export type { Options, Step, StoredRow } from "./steps.js";

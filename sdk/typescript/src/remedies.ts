@@ -5,7 +5,9 @@ export const NO_NETWORK =
 export const NO_FILES = "a plugin has no files: keep data in fields and tables, import a JSON file, or use `cx.config`";
 export const NO_LOCALES = "a plugin has no locales: return the plain value, and let a client format or sort it";
 export const NO_NODE = "a plugin does not run in Node.js: use a package that also works in browsers";
-export const NO_SUBTLE = "a plugin has no `crypto.subtle`: use a package such as @noble/hashes";
+const NO_SUBTLE =
+  "`crypto.subtle` has only digests and HMAC, and exists only if your own code names it: " +
+  "write `void crypto.subtle;`, or use a package such as @noble/hashes";
 const NO_WAITING =
   "a plugin cannot wait: use `cx.timer(name).after(milliseconds, this.method)`, or a workflow's `wf.sleep`";
 

@@ -1,6 +1,6 @@
 /** `TextEncoder` and `TextDecoder` of the WHATWG Encoding Standard. */
 
-import { expose, natives, wellFormed } from "./natives.js";
+import { bytesOf, expose, natives, wellFormed } from "./natives.js";
 
 /** The labels of each encoding, its name first. */
 const LABELS = [
@@ -18,12 +18,6 @@ function encodingOf(label: string): string {
     if (labels.includes(wanted)) return labels[0] as string;
   }
   throw new RangeError(`TextDecoder: a plugin has UTF-8, UTF-16 and Latin-1: decode "${label}" with a package`);
-}
-
-function bytesOf(input: unknown): Uint8Array {
-  if (ArrayBuffer.isView(input)) return new Uint8Array(input.buffer, input.byteOffset, input.byteLength);
-  if (input instanceof ArrayBuffer || input instanceof SharedArrayBuffer) return new Uint8Array(input);
-  throw new TypeError("TextDecoder: the input must be an ArrayBuffer or a view of one, such as a Uint8Array");
 }
 
 class Encoder {
@@ -61,7 +55,7 @@ class Decoder {
   }
 
   decode(input: unknown = new Uint8Array(), options?: { stream?: boolean }): string {
-    let bytes = bytesOf(input);
+    let bytes = bytesOf(input, "TextDecoder");
     if (this.#pending) {
       const joined = new Uint8Array(this.#pending.length + bytes.length);
       joined.set(this.#pending);

@@ -12,6 +12,7 @@ interface Natives {
   collatePlain(one: string, other: string): number | undefined;
   encode(text: string): Uint8Array;
   decode(encoding: string, bytes: Uint8Array): [text: string, pendingBytes: number, isValid: boolean];
+  hash(algorithm: string, data: Uint8Array, key: Uint8Array | undefined): Uint8Array<ArrayBuffer> | undefined;
   parseUrl(text: string, base: string | undefined): string[] | undefined;
   changeUrl(href: string, part: string, value: string): string[] | undefined;
   punycode(label: string): string | undefined;
@@ -28,6 +29,12 @@ export const { DOMException } = globalThis as unknown as { DOMException: new (me
 
 /** Any argument as a string without lone surrogates. */
 export const wellFormed = (value: unknown): string => String(value).toWellFormed();
+
+export function bytesOf(input: unknown, caller: string): Uint8Array {
+  if (ArrayBuffer.isView(input)) return new Uint8Array(input.buffer, input.byteOffset, input.byteLength);
+  if (input instanceof ArrayBuffer || input instanceof SharedArrayBuffer) return new Uint8Array(input);
+  throw new TypeError(`${caller}: the input must be an ArrayBuffer or a view of one, such as a Uint8Array`);
+}
 
 /** Makes classes global, under names that the bundler cannot change. */
 export function expose(classes: Record<string, { prototype: object }>): void {

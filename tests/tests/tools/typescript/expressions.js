@@ -314,6 +314,5 @@ export const exceptions = {
   numeric: "a plugin has no locales",
   bigLocale: "a plugin has no locales",
   japanese: "with a package",
-  subtle: "@noble/hashes",
   compile: "a plugin compiles no code",
 };

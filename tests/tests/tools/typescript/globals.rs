@@ -86,6 +86,8 @@ fn globals_behave_as_in_node_or_name_the_remedy() {
     assert!(log.contains("Assertion failed: ada has 5% left"), "{log}");
     assert_eq!(log.matches("by their code points").count(), 1, "{log}");
 
+    super::locals::assert_rewritten_functions_agree(&project);
+
     project.write(POLYFILL);
     stdout_of(&mut project.tool("build"));
     fs::write(project.folder.join("commands.txt"), "own\n").unwrap();
