@@ -80,6 +80,7 @@ impl Executor {
         let is_unfinished = invocation.kind == InvocationKind::Turn && turn::goes_on(&result);
         let events = events.iter().map(|it| (it.topic.to_vec(), it.data.to_vec())).collect();
         let outcome = Outcome { ending: ending_of(result), events, ..sealed };
+        let outcome = outcome.judged(&invocation.to_record());
         Ok(Rerun { outcome, reads, send_results, digest, is_unfinished, fuel, storage })
     }
 }
@@ -250,6 +251,8 @@ impl PluginStorage for Recorder {
 
     fn scan_open(&mut self, scan: ScanId, range: ScanRange<'_>) -> Result<usize, StorageError> {
         let (start, end) = (range.start.to_vec(), range.end.map(<[u8]>::to_vec));
+        // An earlier call of the same rerun, such as the command before a first turn, may have left this id open.
+        self.scans.retain(|(open, _)| *open != scan);
         self.scans.push((scan, Scan { start, end, reverse: range.reverse }));
         self.storage.scan_open(scan, range)
     }
