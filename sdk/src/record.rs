@@ -90,6 +90,17 @@ pub struct Record {
 }
 
 impl Record {
+    /// The known keys after a [`migration`](Self::migration) with this outcome. The migration itself takes the
+    /// record's rows for the whole slot, since it visits every row.
+    #[must_use]
+    pub fn known_after(&self, migration: &Outcome) -> Ranges {
+        let mut known = self.known.clone();
+        // Each call of a later layout looks under the empty key for an unfinished step.
+        known.add_key(b"");
+        migration.writes.keys().for_each(|key| known.add_key(key));
+        known
+    }
+
     /// The call that migrates the record's rows up to a version with this layout, at the record's time.
     #[must_use]
     pub fn migration(&self, to_version: &str, to_layout: u32) -> Call {

@@ -8,7 +8,7 @@ use raft_kv_sandbox::{
     Executor, HostError, Invocation, Limits, MemoryStorage, PluginEngine, PluginModule,
     PluginStorage, Reuse, Tracer,
 };
-use raft_kv_sdk::record::{Call, Ending, Outcome, Plugin, Record, Unrecorded, shown};
+use raft_kv_sdk::record::{Call, Ending, Outcome, Plugin, Ranges, Record, Unrecorded, shown};
 use serde_json::{Value, json};
 
 use self::storage::RecordedStorage;
@@ -29,7 +29,7 @@ pub enum ReplayError {
          with a version of layout {recorded} or later"
     )]
     NewerLayout { recorded: u32, built: u32 },
-    /// The migration failed, or needs rows that the record lacks.
+    /// The migration failed.
     #[error("the record's rows cannot be migrated from layout {recorded} to {built}: {reason}")]
     Migration { recorded: u32, built: u32, reason: String },
     /// The call needs rows that the record lacks.
@@ -64,7 +64,7 @@ pub struct Replay {
     pub(crate) storage: MemoryStorage,
 }
 
-/// Runs a record with its own limits. Rows of an older layout are migrated first.
+/// Runs a record with its own limits. Rows of an older layout are migrated first, as if the slot had no others.
 ///
 /// # Errors
 /// If the record does not suit the module, or this machine cannot run the plugin.
@@ -92,13 +92,13 @@ pub fn run(
         return Err(ReplayError::NewerLayout { recorded, built });
     }
     if recorded < built {
-        let failed = |reason: String| ReplayError::Migration { recorded, built, reason };
-        storage = match runner.run(&record.migration(&manifest.version, built), storage) {
-            Ok((Outcome { ending: Ending::Answer(_), .. }, migrated)) => migrated,
-            Ok((outcome, _)) => return Err(failed(format!("the migration {outcome}"))),
-            Err(ReplayError::Unrecorded(unrecorded)) => return Err(failed(unrecorded.to_string())),
-            Err(error) => return Err(error),
-        };
+        let call = record.migration(&manifest.version, built);
+        let (outcome, migrated) = runner.run(&call, storage.knowing(Ranges::whole()))?;
+        if !matches!(outcome.ending, Ending::Answer(_)) {
+            let reason = format!("the migration {outcome}");
+            return Err(ReplayError::Migration { recorded, built, reason });
+        }
+        storage = migrated.knowing(record.known_after(&outcome));
     }
     let (mut outcome, after) = runner.run(&record.call, storage.clone())?;
     outcome.has_incomparable_writes = recorded != built;

@@ -75,8 +75,8 @@ impl<M: StateMachine> TestHost<M> {
     /// The record's slot is then in use, with the record's rows and the call's writes, and with its key, caller,
     /// configuration and time. For later calls, rows that the record lacks are absent.
     ///
-    /// The rows of an older layout are migrated first. The host's layout is that of its last migration, so begin with
-    /// `migrate_layout(&LAYOUT, n, n)` if the plugin has the layout `n`.
+    /// The rows of an older layout are migrated first, as if the slot had no others. The host's layout is that of its
+    /// last migration, so begin with `migrate_layout(&LAYOUT, n, n)` if the plugin has the layout `n`.
     ///
     /// # Panics
     /// If the plugin panics or reads a row that the record lacks, if the file is no record, if its rows cannot be
@@ -138,9 +138,11 @@ impl<M: StateMachine> TestHost<M> {
         }
         assert!(from < to, "the record has layout {from}, but this test host has layout {to}");
         let call = record.migration(&record.plugin.version, to);
+        scene.known = Ranges::whole();
         let (result, effects) = self.run_in(scene, &call, |context| {
             layout.migrate(context, &call.input).map(|()| Response::empty())
         });
+        scene.known = record.known_after(&effects.outcome(&result));
         if let Err(Failure { message, .. }) = result {
             panic!("the record's rows cannot be migrated from layout {from} to {to}: {message}");
         }

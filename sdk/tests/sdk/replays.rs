@@ -138,7 +138,12 @@ fn a_first_turn_is_a_part_of_its_command() {
 
 #[test]
 fn rows_of_an_older_layout_are_migrated_first() {
-    let record = record(Entry::Query, "total {}", Ending::Answer("[3,300]".into()));
+    let mut record = record(Entry::Query, "total {}", Ending::Answer("[3,300]".into()));
+    // A node records the object's tables and fields, and not the whole slot.
+    record.known = Ranges::default();
+    record.known.add(b"\x06t\0\x01\x01", Some(b"\x06t\0\x01\x02"));
+    record.known.add_key(b"\x08t");
+    record.rows.retain(|key, _| record.known.contains(key));
     let replayed = replay(&mut TestObjects::<InCents>::new(), &record);
     assert!(replayed.passes() && replayed.outcome.has_incomparable_writes, "{replayed}");
 }

@@ -51,6 +51,11 @@ impl RecordedStorage {
         }
     }
 
+    /// The same rows, with other keys as the known ones.
+    pub(super) fn knowing(self, known: Ranges) -> Self {
+        RecordedStorage { sealed: known.clone(), known, ..self }
+    }
+
     pub(super) fn back(storage: Box<dyn PluginStorage>) -> Self {
         let any: Box<dyn Any> = storage;
         *any.downcast().expect("an executor gives back the storage that it got")

@@ -82,7 +82,10 @@ fn rows_of_an_older_layout_are_migrated_first() {
     let mut older = record("b", answer("one"));
     older.outcome.writes.insert(b"z".to_vec(), None);
     assert_eq!(run(engine(), &module, older.clone()).unwrap().verdict(), "same");
-    older.known = Ranges::default();
+    older.call.input = "d".into();
+    assert!(matches!(run(engine(), &module, older.clone()), Err(ReplayError::Unrecorded(_))));
+    // The migration traps without the row `a`.
+    older.rows.clear();
     assert!(matches!(run(engine(), &module, older), Err(ReplayError::Migration { .. })));
 }
 
