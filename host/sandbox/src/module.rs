@@ -173,6 +173,11 @@ impl PluginModule {
         self.inner.probe.clone().map(Watcher::Tracer).or_else(|| meter().map(Watcher::Meter))
     }
 
+    /// Whether it is a plugin of objects.
+    pub fn has_objects(&self) -> bool {
+        self.log().has_objects
+    }
+
     /// Whether its interface declares this method or workflow. That of an added type is `Type.name`.
     pub fn has_method(&self, name: &str) -> bool {
         self.inner.meter.as_ref().is_some_and(|meter| meter.declares(name))

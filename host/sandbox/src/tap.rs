@@ -88,6 +88,11 @@ impl<'a> TappedCall<'a> {
         self.fault
     }
 
+    /// Whether it has its result.
+    pub fn has_ended(&self) -> bool {
+        self.position < self.job.results.len()
+    }
+
     /// Whether it has ended with a response.
     pub fn has_succeeded(&self) -> bool {
         self.job.results.get(self.position).is_some_and(Result::is_ok)
@@ -117,9 +122,17 @@ impl<'a> TappedCall<'a> {
     /// One of the module's methods or workflows, or else the kind of call in parentheses. The method of a timer or a
     /// callback is known only when the call has ended.
     pub fn method(&self) -> &'a str {
+        self.method_beside(None)
+    }
+
+    /// The same in a trial, where a method that only the candidate has is named too.
+    pub fn method_beside(&self, candidate: Option<&PluginModule>) -> &'a str {
+        let is_declared = |name: &&str| {
+            self.module.has_method(name) || candidate.is_some_and(|it| it.has_method(name))
+        };
         let name = self.module.log().has_objects.then(|| method_at(self.job, self.position));
         let origin = self.job.origin.as_ref().and_then(|(origin, _)| origin.first());
-        name.flatten().filter(|name| self.module.has_method(name)).unwrap_or(match origin {
+        name.flatten().filter(is_declared).unwrap_or(match origin {
             _ if self.call().is_wake => "(wake)",
             Some(&CALLBACK) => "(callback)",
             Some(_) => "(message)",

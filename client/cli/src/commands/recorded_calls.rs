@@ -57,10 +57,23 @@ pub async fn record(remote: &Remote, printer: &mut Printer, record: Record) -> R
     }
     listing.add(printer, recording.stop().await?)?;
 
-    let Listing { saved, missed, gaps, .. } = listing;
+    let Listing { saved, without_key, missed, gaps, .. } = listing;
+    if without_key > 0 {
+        printer.progress.warn(&format!(
+            "{without_key} of the saved calls may be of other keys in the slot of {shown}: a node knows no \
+             key for a wake, or for a plugin that takes no keys; look at the files before you share them"
+        ));
+    }
     printer.note(&summary(saved, missed, &shown, &save));
     let folder = save.to_string_lossy();
-    printer.print("", [json!({ "saved": saved, "missed": missed, "folder": folder, "gaps": gaps })])
+    let counts = json!({
+        "saved": saved,
+        "without_key": without_key,
+        "missed": missed,
+        "folder": folder,
+        "gaps": gaps,
+    });
+    printer.print("", [counts])
 }
 
 /// Saves calls as they arrive, until a failure that will not pass.
@@ -102,6 +115,8 @@ struct Listing {
     whole_backtrace: bool,
     calls: u64,
     saved: u64,
+    /// The saved calls whose key the node did not know.
+    without_key: u64,
     missed: u64,
     /// The reasons why calls may be absent without being counted.
     gaps: BTreeSet<String>,
@@ -109,7 +124,8 @@ struct Listing {
 
 impl Listing {
     fn new(folder: Option<RecordFolder>, whole_backtrace: bool) -> Self {
-        Listing { folder, whole_backtrace, calls: 0, saved: 0, missed: 0, gaps: BTreeSet::new() }
+        let (calls, saved, without_key, missed, gaps) = Default::default();
+        Listing { folder, whole_backtrace, calls, saved, without_key, missed, gaps }
     }
 
     fn add(&mut self, printer: &mut Printer, answer: PollCallsResponse) -> Result {
@@ -124,6 +140,7 @@ impl Listing {
         self.saved += files.iter().flatten().count() as u64;
         for (call, file) in answer.calls.iter().zip(files) {
             let file = file.as_deref();
+            self.without_key += u64::from(file.is_some() && call.key.is_empty());
             printer.print(&text_of(call, file, self.whole_backtrace), [json_of(call, file)])?;
         }
         printer.out.flush()?;

@@ -161,6 +161,14 @@ pub(super) fn is_index_state(key: &[u8]) -> bool {
     key.ends_with(b"\xffraftkv:indexes")
 }
 
+/// The first key after all keys with this prefix.
+pub(in crate::machine) fn end_of(prefix: &[u8]) -> Vec<u8> {
+    let last = prefix.iter().rposition(|byte| *byte != u8::MAX).expect("it begins with a kind");
+    let mut end = prefix[..=last].to_vec();
+    end[last] += 1;
+    end
+}
+
 fn split_string(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let end = bytes.windows(2).position(|pair| pair == STRING_END)?;
     Some((&bytes[..end], &bytes[end + 2..]))

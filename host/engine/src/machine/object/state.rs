@@ -12,7 +12,7 @@ use raft_kv_topology::transaction::LOCK_KEY;
 use super::{Obstacle, Stop, refuse_if};
 use crate::machine::{
     ShardReader,
-    activation::sdk_rows::{MARKER_KEY, ObjectKeys},
+    activation::sdk_rows::{MARKER_KEY, ObjectKeys, end_of},
 };
 
 /// The most bytes of an object's rows, at the moment and now. They fit one log entry.
@@ -117,12 +117,4 @@ impl Found {
         overlay.scan_close(0);
         refuse_if(self.bytes > MAX_OBJECT_BYTES, Obstacle::TooLarge)
     }
-}
-
-/// The least key above all that have a prefix.
-fn end_of(prefix: &[u8]) -> Vec<u8> {
-    let last = prefix.iter().rposition(|byte| *byte != u8::MAX).expect("it begins with a kind");
-    let mut end = prefix[..=last].to_vec();
-    end[last] += 1;
-    end
 }

@@ -1,4 +1,7 @@
 //! Makes the file of a call from its rerun, and from the rows of its fork.
+//!
+//! *Invariant:* a record has no row of another object, unless a version or its migration has read that row. Authors
+//! commit records as tests.
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
@@ -6,14 +9,15 @@ use raft_kv_sandbox::Rerun;
 use raft_kv_sdk::record::{Plugin, Ranges, Record};
 use raft_kv_storage::{Fork, Slot, StorageError};
 
-use super::sample::Sample;
+use super::{sample::Sample, tap::KEY_BYTES};
+use crate::machine::activation::sdk_rows::{ObjectKeys, end_of};
 
 /// The text of one record.
 const MAX_RECORD_BYTES: usize = 1 << 20;
 /// The text has two digits for each byte.
 const MAX_ROWS_BYTES: usize = MAX_RECORD_BYTES / 2;
-/// A slot up to this size is recorded whole, since a mended version often reads a little more.
-const SMALL_SLOT_BYTES: usize = 64 << 10;
+/// An object up to this size is recorded whole, since a mended version often reads a little more.
+const SMALL_OBJECT_BYTES: usize = 64 << 10;
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -24,6 +28,8 @@ pub(super) type Text = Result<String, String>;
 pub(super) struct Draft {
     pub(super) record: Record,
     slot: Slot,
+    /// The added type, if any, and the key of the called object.
+    object: Option<(String, String)>,
 }
 
 impl Draft {
@@ -48,13 +54,17 @@ impl Draft {
             outcome: rerun.outcome,
             ..Record::default()
         };
-        Draft { record, slot: sample.slot() }
+        let object = method.zip(whole_key(sample)).map(|(method, key)| {
+            let added = method.split_once('.').map_or("", |(added, _)| added);
+            (added.to_owned(), key.to_owned())
+        });
+        Draft { record, slot: sample.slot(), object }
     }
 
-    /// The record with the rows that it knows, or with all rows of a small slot.
+    /// The record with the rows that it knows, and with the other rows of a small object.
     pub(super) fn finish(&self, fork: &Fork) -> Result<Text, StorageError> {
-        let text = match self.text_with(fork, Ranges::whole(), SMALL_SLOT_BYTES)? {
-            None => self.text_with(fork, self.record.known.clone(), MAX_ROWS_BYTES)?,
+        let text = match self.with_object(fork, SMALL_OBJECT_BYTES)? {
+            None => self.text_with(fork, self.record.known.clone())?,
             whole => whole,
         };
         Ok(text.ok_or_else(|| {
@@ -63,21 +73,43 @@ impl Draft {
         }))
     }
 
-    /// The record with all rows of its slot, if they fit.
-    pub(super) fn with_whole_slot(&self, fork: &Fork) -> Result<Option<String>, StorageError> {
-        self.text_with(fork, Ranges::whole(), MAX_ROWS_BYTES)
+    /// The record with the rows that it knows and all rows of its object, if it has an object and they fit.
+    pub(super) fn with_whole_object(&self, fork: &Fork) -> Result<Option<String>, StorageError> {
+        self.with_object(fork, MAX_ROWS_BYTES)
     }
 
-    fn text_with(
-        &self,
-        fork: &Fork,
-        known: Ranges,
-        most_bytes: usize,
-    ) -> Result<Option<String>, StorageError> {
+    /// The record with all rows of its slot, if they fit.
+    pub(super) fn with_whole_slot(&self, fork: &Fork) -> Result<Option<String>, StorageError> {
+        self.text_with(fork, Ranges::whole())
+    }
+
+    fn with_object(&self, fork: &Fork, most_bytes: usize) -> Result<Option<String>, StorageError> {
+        let Some((added, key)) = &self.object else { return Ok(None) };
+        let keys = ObjectKeys { added, key };
+        let mut own = with_prefixes(Ranges::default(), keys.ranges());
+        own.add_key(&keys.fields());
+        let Some(rows) = self.read(fork, &own, most_bytes)? else { return Ok(None) };
+        let mut known =
+            with_prefixes(own, rows.iter().filter_map(|(key, value)| keys.pages(key, value)));
+        if self.read(fork, &known, most_bytes)?.is_none() {
+            return Ok(None);
+        }
+        // The rows that a type's objects share name other objects, so the record only notes their absence.
+        for prefix in [keys.agenda(), keys.frontier(), keys.index_sweep()] {
+            let shared = with_prefixes(Ranges::default(), [prefix.clone()]);
+            if self.read(fork, &shared, SMALL_OBJECT_BYTES)?.is_some_and(|rows| rows.is_empty()) {
+                known = with_prefixes(known, [prefix]);
+            }
+        }
+        self.record.known.iter().for_each(|(start, end)| known.add(start, end));
+        self.text_with(fork, known)
+    }
+
+    fn text_with(&self, fork: &Fork, known: Ranges) -> Result<Option<String>, StorageError> {
         if self.record.call.input.len() > MAX_ROWS_BYTES {
             return Ok(None);
         }
-        let Some(rows) = self.read(fork, &known, most_bytes)? else { return Ok(None) };
+        let Some(rows) = self.read(fork, &known, MAX_ROWS_BYTES)? else { return Ok(None) };
         let text = Record { known, rows, ..self.record.clone() }.to_string();
         Ok(Some(text).filter(|text| text.len() <= MAX_RECORD_BYTES))
     }
@@ -108,4 +140,18 @@ impl Draft {
         }
         Ok(Some(rows))
     }
+}
+
+/// A sample's key, unless it has none, or only the first bytes of a timer's key are known.
+fn whole_key(sample: &Sample) -> Option<&str> {
+    let own = sample.invocation.call.key.as_deref().filter(|key| !key.is_empty());
+    let listed = Some(&sample.listed.key[..]).filter(|key| (1..KEY_BYTES).contains(&key.len()));
+    str::from_utf8(own.or(listed)?).ok()
+}
+
+fn with_prefixes(mut ranges: Ranges, prefixes: impl IntoIterator<Item = Vec<u8>>) -> Ranges {
+    for prefix in prefixes {
+        ranges.add(&prefix, Some(&end_of(&prefix)));
+    }
+    ranges
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use raft_kv_sandbox::{FailureKind, InvocationKind, Tap, TappedCall};
+use raft_kv_sandbox::{FailureKind, InvocationKind, PluginModule, Tap, TappedCall};
 use raft_kv_storage::{Fork, Overlay, ReadView, Slot};
 
 use super::{
@@ -22,7 +22,7 @@ use crate::machine::{Machine, OverlayStorage, Shard};
 /// A sample's payload, and its slot's earlier writes in the batch, may each have this many bytes.
 const MAX_PART_BYTES: usize = 2 << 20;
 /// A list shows this much of a key. The sandbox knows no more of a timer's key.
-const KEY_BYTES: usize = 256;
+pub(super) const KEY_BYTES: usize = 256;
 
 /// The state before a call, and the shard that it belongs to.
 type Forked = Result<(Arc<Shard>, Fork), NotCompared>;
@@ -66,9 +66,13 @@ impl<'a> ShardTap<'a> {
         self.shard.record.keyspace.id.0
     }
 
-    /// Whether a call is among those that a lease counts. A timer's key is unknown until it has run.
+    /// Whether a call is among those that a lease counts. An object's timer has its key only when it has run. Another
+    /// plugin's wakes have none, and the log has no keys for a plugin that takes none.
     fn concerns(&self, lease: &Lease, call: &TappedCall<'_>) -> bool {
-        let is_its_key = |key: &[u8]| call.key().is_empty() || cut(call.key()) == cut(key);
+        let is_its_key = |key: &[u8]| match call.key() {
+            [] => !(call.has_ended() && self.shard.module().is_some_and(PluginModule::has_objects)),
+            own => cut(own) == cut(key),
+        };
         !lease.terms.is_closing
             && !call.is_inspection()
             && (!is_replicated(call) || lease.terms.groups.contains(&self.shard.record.group))
@@ -164,19 +168,21 @@ impl<'a> ShardTap<'a> {
         let sample = forked.as_ref().map(|(shard, fork)| self.sample(call, kept_for, shard, fork));
         let (shared, keyspace) = (&self.machine.reruns.shared, self.keyspace());
         let mut state = shared.state.lock();
-        let mut candidate = None;
+        let (mut candidate, mut method) = (None, call.method());
         if kept_for != KeptFor::Fault {
             let lease = state.lease_for(keyspace, kept_for);
             let Some(lease) = lease.filter(|lease| self.concerns(lease, call)) else { return };
             if let SamplingPurpose::Shadow(terms) = &lease.terms.purpose {
                 candidate = lease.candidate.clone().map(|module| (module, terms.clone()));
             }
+            method = call.method_beside(lease.candidate.as_ref());
             if let Err(reason) = &sample {
-                lease.counts(call.method()).count_not_compared(**reason);
+                lease.counts(method).count_not_compared(**reason);
             }
         }
         match sample {
-            Ok(sample) => {
+            Ok(mut sample) => {
+                method.clone_into(&mut sample.listed.method);
                 let dropped = state.queue.push(class, Sample { candidate, ..sample });
                 state.list_dropped(dropped);
             }
@@ -192,7 +198,8 @@ impl<'a> ShardTap<'a> {
     fn count_seen(&self, state: &mut State, call: &TappedCall<'_>) {
         for lease in state.leases_of(self.keyspace()).filter(|lease| self.concerns(lease, call)) {
             let obstacle = self.obstacle(lease, call);
-            let counts = lease.counts(call.method());
+            let method = call.method_beside(lease.candidate.as_ref());
+            let counts = lease.counts(method);
             counts.seen += 1;
             if let Some(reason) = obstacle {
                 counts.count_not_compared(reason);
