@@ -119,13 +119,7 @@ impl MethodMeter {
     /// `None` for a module without objects.
     pub(super) fn of(module: &[u8], counts: &Arc<MethodCounts>) -> Option<MethodMeter> {
         let interface = Interface::parse(custom_section(module, SECTION)?).ok()?;
-        let mut declared = BTreeSet::new();
-        for (position, of) in interface.types().enumerate() {
-            let prefix = if position == 0 { String::new() } else { format!("{}.", of.name) };
-            let methods = of.methods.iter().map(|method| &method.name);
-            let names = methods.chain(of.workflows().iter().map(|workflow| &workflow.name));
-            declared.extend(names.map(|name| format!("{prefix}{name}")));
-        }
+        let declared = interface.call_names().collect();
         Some(MethodMeter { declared, counts: Arc::clone(counts) })
     }
 

@@ -63,6 +63,16 @@ impl Interface {
         self.shared.is_some().then_some(&self.name)
     }
 
+    /// The methods and workflows of all types. Those of an added type are `Type.name`.
+    pub fn call_names(&self) -> impl Iterator<Item = String> {
+        self.types().flat_map(|one| {
+            let prefix = one.added_name().map(|name| format!("{name}.")).unwrap_or_default();
+            let methods = one.methods.iter().map(|method| &method.name);
+            let workflows = one.workflows().iter().map(|workflow| &workflow.name);
+            methods.chain(workflows).map(move |name| format!("{prefix}{name}"))
+        })
+    }
+
     /// The type with this [`added_name`](Self::added_name).
     pub fn stored_as(&self, added_name: Option<&str>) -> Option<&Interface> {
         self.types().find(|one| one.added_name() == added_name)

@@ -41,7 +41,10 @@ impl Worker {
             Migrated::Changed(fork) => Some(fork),
             Migrated::TooLong => return Ok(Finding::NotCompared(NotCompared::LongMigration)),
             Migrated::Failed(failure) => {
-                let summary = format!("the candidate's migration of the slot fails: {failure}");
+                let summary = format!(
+                    "the candidate's migration of the slot fails: {failure}\n\
+                     a record of this has all rows of the slot, also those of other keys"
+                );
                 return failed_migration(sample, running, summary, wants_example);
             }
         };
@@ -54,9 +57,13 @@ impl Worker {
         }
         let skips_writes = migrated.is_some();
         running.outcome.has_incomparable_writes = skips_writes;
-        let differences = running.outcome.differences(&tried.outcome);
+        let is_mended = running.outcome.is_fault() && !tried.outcome.is_fault();
+        let differences = match is_mended {
+            true => Differences { answers: true, ..Differences::default() },
+            false => running.outcome.differences(&tried.outcome),
+        };
         if differences.is_empty() || !wants_example {
-            return Ok(Finding::Compared { differences, skips_writes, example: None });
+            return Ok(Finding::Compared { differences, is_mended, skips_writes, example: None });
         }
         let mut account = running.outcome.account(&tried.outcome, ["running", "candidate"]);
         account.truncate(SUMMARY_LINES);
@@ -70,8 +77,9 @@ impl Worker {
         draft.record.fuel_limit = attempt.limits.fuel_per_command;
         draft.record.memory_bytes = attempt.limits.memory_bytes as u64;
         tried.reads.iter().for_each(|(start, end)| draft.record.known.add(start, end));
-        // A replay migrates a whole slot by itself. Of a larger slot it gets the migrated rows.
-        let whole = if skips_writes { draft.with_whole_slot(&sample.fork)? } else { None };
+        // An object's steps see one row at a time, so a replay can migrate the object by itself. Another
+        // plugin's migration may depend on any row, so its example has the migrated rows.
+        let whole = if skips_writes { draft.with_whole_object(&sample.fork)? } else { None };
         if skips_writes {
             draft.record.plugin.layout = module.info().manifest.layout.unwrap_or(0);
         }
@@ -81,7 +89,8 @@ impl Worker {
         };
         let example =
             KeptCall { summary: account.join("\n"), backtrace, record, ..sample.listed.clone() };
-        Ok(Finding::Compared { differences, skips_writes, example: Some(Box::new(example)) })
+        let example = Some(Box::new(example));
+        Ok(Finding::Compared { differences, is_mended, skips_writes, example })
     }
 }
 
@@ -102,5 +111,5 @@ fn failed_migration(
         example = Some(Box::new(KeptCall { summary, record, ..sample.listed.clone() }));
     }
     let differences = Differences { faults: true, ..Differences::default() };
-    Ok(Finding::Compared { differences, skips_writes: true, example })
+    Ok(Finding::Compared { differences, is_mended: false, skips_writes: true, example })
 }

@@ -103,7 +103,10 @@ pub struct MethodCounts {
     pub writes: u64,
     pub events: u64,
     pub messages: u64,
+    /// The candidate faults, and the running version does not, or in another way.
     pub faults: u64,
+    /// Calls among `answers` on which only the running version faults.
+    pub mended: u64,
     /// Compared calls whose writes were left out, because the candidate stores its rows in another layout.
     pub writes_not_compared: u64,
     /// Samples on which the running version did not repeat its own outcome.

@@ -37,6 +37,8 @@ pub(super) enum Finding {
     },
     Compared {
         differences: Differences,
+        /// Whether only the running version faults. That is a difference in answers.
+        is_mended: bool,
         skips_writes: bool,
         example: Option<Box<KeptCall>>,
     },
@@ -207,7 +209,7 @@ impl MethodCounts {
             Finding::Recorded { is_deterministic: true, .. } => self.compared += 1,
             Finding::Recorded { .. } | Finding::NotDeterministic => self.not_deterministic += 1,
             Finding::NotCompared(reason) => self.count_not_compared(*reason),
-            Finding::Compared { differences, skips_writes, .. } => {
+            Finding::Compared { differences, is_mended, skips_writes, .. } => {
                 self.compared += 1;
                 self.differing += u64::from(!differences.is_empty());
                 self.answers += u64::from(differences.answers);
@@ -215,6 +217,7 @@ impl MethodCounts {
                 self.events += u64::from(differences.events);
                 self.messages += u64::from(differences.messages);
                 self.faults += u64::from(differences.faults);
+                self.mended += u64::from(*is_mended);
                 self.writes_not_compared += u64::from(*skips_writes);
             }
         }

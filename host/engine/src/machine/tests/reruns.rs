@@ -248,6 +248,22 @@ fn trials_at_once_count_each_kind_of_difference_and_their_examples_replay() {
 }
 
 #[test]
+fn a_mended_fault_differs_in_its_answer_and_no_record_has_a_row_that_was_not_read() {
+    let fixture = switched_to(COUNTER);
+    let mended = next_version(COUNTER).replace("(;trap;) (i32.const 1)", "(i32.const 9)");
+    let trial = fixture.shadow(1, fixture.add_module(&mended));
+    let commands = vec![command(ADD, 1, b'a'), command(ADD, 1, b'b'), command(TRAP, 1, b'a')];
+    fixture.apply(vec![entry(7, 2, commands)]);
+    let report = fixture.report(&trial);
+    let all = MethodCounts { seen: 3, compared: 3, ..MethodCounts::default() };
+    let expected = MethodCounts { differing: 1, answers: 1, mended: 1, ..all };
+    assert_eq!(report.methods["(command)"], expected);
+    for call in [&report.calls[0], &fixture.await_faults(1)[0]] {
+        assert_eq!(Vec::from_iter(record_of(call).rows.into_keys()), [b"a"]);
+    }
+}
+
+#[test]
 fn a_candidate_with_a_new_layout_gets_migrated_rows_and_a_failed_migration_is_its_fault() {
     let fixture = switched_to(COUNTER);
     fixture.apply(vec![entry(7, 2, vec![command(ADD, 1, b'a'), command(ADD, 1, b'b')])]);
@@ -264,7 +280,9 @@ fn a_candidate_with_a_new_layout_gets_migrated_rows_and_a_failed_migration_is_it
         MethodCounts { differing: 1, answers: 1, events: 1, ..both() }
     );
     let example = record_of(&report.calls[0]);
-    assert!(example.known.is_whole() && example.outcome.has_incomparable_writes);
+    assert!(example.plugin.layout == 2 && example.outcome.has_incomparable_writes);
+    let rows = Vec::from_iter(example.rows);
+    assert_eq!(rows, [(b"a".to_vec(), vec![0_u8; 4])], "it has the migrated row only");
     let report = fixture.report(&failing);
     assert_eq!(report.methods["(command)"], MethodCounts { differing: 2, faults: 2, ..both() });
     assert!(report.calls[0].summary.contains("migration"), "{}", report.calls[0].summary);

@@ -157,6 +157,7 @@ fn sum<'a>(parts: impl Iterator<Item = &'a MethodCounts>) -> Vec<MethodCounts> {
         add(&mut total.events, part.events);
         add(&mut total.messages, part.messages);
         add(&mut total.faults, part.faults);
+        add(&mut total.mended, part.mended);
         add(&mut total.not_deterministic, part.not_deterministic);
         add(&mut total.writes_not_compared, part.writes_not_compared);
         for (reason, count) in &part.not_compared {

@@ -230,6 +230,7 @@ fn counts_of((method, counts): (String, MethodCounts)) -> v1::MethodCounts {
         events: counts.events,
         messages: counts.messages,
         faults: counts.faults,
+        mended: counts.mended,
         not_deterministic: counts.not_deterministic,
         writes_not_compared: counts.writes_not_compared,
         not_compared: reasons.collect(),

@@ -158,7 +158,10 @@ struct MethodCounts {
     writes: u64,
     events: u64,
     messages: u64,
+    /// Calls on which the candidate faults, and the running version does not, or in another way.
     faults: u64,
+    /// The calls among `answers` on which only the running version faults.
+    mended: u64,
     /// Calls that were not compared, because the running version did not repeat its own outcome.
     not_deterministic: u64,
     /// All other calls that were not compared.
@@ -182,6 +185,7 @@ impl From<v1::MethodCounts> for MethodCounts {
             events: counts.events,
             messages: counts.messages,
             faults: counts.faults,
+            mended: counts.mended,
             not_deterministic: counts.not_deterministic,
             skipped: counts.skipped,
             writes_not_compared: counts.writes_not_compared,

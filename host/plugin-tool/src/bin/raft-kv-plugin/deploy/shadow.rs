@@ -204,7 +204,9 @@ impl Trial {
         accepted: &Accepted,
     ) -> Self {
         let methods = Vec::from_iter(last.methods.iter().map(Counts::of));
-        let mut uncalled = interface.map(methods_of).unwrap_or_default();
+        let mut uncalled = Vec::from_iter(interface.into_iter().flat_map(Interface::call_names));
+        uncalled.sort();
+        uncalled.dedup();
         uncalled.retain(|name| !methods.iter().any(|one| one.method == *name && one.calls > 0));
         let verdict = Verdict::of(&methods, !gaps.is_empty(), accepted);
         Trial { verdict, methods, uncalled, examples, gaps }
@@ -213,6 +215,9 @@ impl Trial {
     fn show(&self) -> Result<(), Failure> {
         if !self.methods.is_empty() {
             say(&verdict::table(&self.methods))?;
+        }
+        if let Some(line) = verdict::mended(&self.methods) {
+            say(&line)?;
         }
         if !self.uncalled.is_empty() {
             say(&format!("no call: {}", self.uncalled.join(", ")))?;
@@ -251,20 +256,6 @@ impl Trial {
         };
         format!("shadow trial: {compared} of {calls} calls compared; {found}")
     }
-}
-
-/// The methods and workflows of all types, by the names that clients use.
-fn methods_of(interface: &Interface) -> Vec<String> {
-    let mut all = Vec::new();
-    for one in interface.types() {
-        let prefix = one.added_name().map(|name| format!("{name}.")).unwrap_or_default();
-        let methods = one.methods.iter().map(|method| &method.name);
-        let workflows = one.workflows().iter().map(|workflow| &workflow.name);
-        all.extend(methods.chain(workflows).map(|name| format!("{prefix}{name}")));
-    }
-    all.sort();
-    all.dedup();
-    all
 }
 
 #[cfg(test)]

@@ -10,19 +10,19 @@ use serde::Serialize;
 /// The differences that the author intends.
 #[derive(Debug, Default, Args)]
 pub(super) struct Accepted {
-    /// Go on although these methods differ in the shadow trial, unless they differ in faults
+    /// Go on although these methods differ in the shadow trial, unless the new version faults
     #[arg(long, value_name = "METHOD,METHOD", value_delimiter = ',', requires = "shadow")]
     accept: Vec<String>,
     /// The same for all methods
     #[arg(long, requires = "shadow", conflicts_with = "accept")]
     accept_all: bool,
-    /// Go on although calls of these methods trap or exceed a limit in only one of the versions
+    /// Go on although calls of these methods trap or exceed a limit in the new version
     #[arg(long, value_name = "METHOD,METHOD", value_delimiter = ',', requires = "shadow")]
     accept_faults: Vec<String>,
 }
 
 impl Accepted {
-    /// Whether the method needs `--accept`. A call that differs in faults differs in nothing else.
+    /// Whether the method needs `--accept`. A new fault differs in nothing else, and a mended fault in its answer.
     fn lacks_results_of(&self, one: &Counts) -> bool {
         (one.different > one.faults || one.not_deterministic > 0)
             && !self.accept_all
@@ -48,6 +48,8 @@ pub(super) struct Counts {
     events: u64,
     messages: u64,
     faults: u64,
+    /// The calls among `answers` on which only the running version faults.
+    mended: u64,
     not_deterministic: u64,
     writes_not_compared: u64,
     /// The sampled calls that could not be compared, by reason.
@@ -66,6 +68,7 @@ impl Counts {
             events: counts.events,
             messages: counts.messages,
             faults: counts.faults,
+            mended: counts.mended,
             not_deterministic: counts.not_deterministic,
             writes_not_compared: counts.writes_not_compared,
             not_compared: counts.not_compared.clone().into_iter().collect(),
@@ -122,6 +125,14 @@ fn names(methods: &[Counts], is_wanted: impl Fn(&Counts) -> bool) -> Option<Stri
     let wanted = methods.iter().filter(|one| is_wanted(one));
     let names = Vec::from_iter(wanted.map(|one| escape(&one.method)));
     (!names.is_empty()).then(|| names.join(","))
+}
+
+/// The line about the faults that the new version mends, if it mends any.
+pub(super) fn mended(methods: &[Counts]) -> Option<String> {
+    let count: u64 = methods.iter().map(|one| one.mended).sum();
+    names(methods, |one| one.mended > 0).map(|names| {
+        format!("mended: only the running version faults in {count} of the ANSWERS of {names}")
+    })
 }
 
 /// Warnings about the things that a trial could not show.
@@ -223,6 +234,15 @@ mod tests {
         }
         let accepted = accepting(&["add", "checkout"], &faulty);
         assert_eq!(Verdict::of(&methods, false, &accepted), Verdict::Accepted);
+    }
+
+    #[test]
+    fn a_mended_fault_needs_only_accept() {
+        let methods = [Counts { different: 2, answers: 2, mended: 2, ..same("add") }, same("get")];
+        assert_eq!(objection(&methods, &Accepted::default()).1, "--accept add");
+        assert_eq!(Verdict::of(&methods, false, &accepting(&["add"], &[])), Verdict::Accepted);
+        assert!(mended(&methods).unwrap().ends_with("2 of the ANSWERS of add"));
+        assert_eq!(mended(&methods[1..]), None);
     }
 
     #[test]
