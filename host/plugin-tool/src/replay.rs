@@ -8,10 +8,11 @@ use raft_kv_sandbox::{
     Executor, HostError, Invocation, Limits, MemoryStorage, PluginEngine, PluginModule,
     PluginStorage, Reuse, Tracer,
 };
-use raft_kv_sdk::record::{Call, Ending, Outcome, Plugin, Record, Unrecorded, shown};
+use raft_kv_sdk::record::{Call, Ending, Outcome, Plugin, Ranges, Record, Unrecorded, shown};
 use serde_json::{Value, json};
 
 use self::storage::RecordedStorage;
+use crate::start::use_real_slots;
 
 /// The names of the two outcomes.
 const SIDES: [&str; 2] = ["recorded", "this build"];
@@ -28,7 +29,7 @@ pub enum ReplayError {
          with a version of layout {recorded} or later"
     )]
     NewerLayout { recorded: u32, built: u32 },
-    /// The migration failed, or needs rows that the record lacks.
+    /// The migration failed.
     #[error("the record's rows cannot be migrated from layout {recorded} to {built}: {reason}")]
     Migration { recorded: u32, built: u32, reason: String },
     /// The call needs rows that the record lacks.
@@ -63,7 +64,7 @@ pub struct Replay {
     pub(crate) storage: MemoryStorage,
 }
 
-/// Runs a record with its own limits. Rows of an older layout are migrated first.
+/// Runs a record with its own limits. Rows of an older layout are migrated first, as if the slot had no others.
 ///
 /// # Errors
 /// If the record does not suit the module, or this machine cannot run the plugin.
@@ -78,8 +79,7 @@ pub fn run(
             [&record.plugin.name, &manifest.name].map(|it| shown(it.as_bytes()));
         return Err(ReplayError::OtherPlugin { recorded, built });
     }
-    // A call without a number of slots is a test's, in slot 0.
-    engine.set_slot_rule(|key, slots| raft_kv_topology::slot_of(key, slots.max(1)).0);
+    use_real_slots(engine);
     let limits = Limits {
         fuel_per_command: record.fuel_limit,
         memory_bytes: usize::try_from(record.memory_bytes).unwrap_or(usize::MAX),
@@ -92,13 +92,13 @@ pub fn run(
         return Err(ReplayError::NewerLayout { recorded, built });
     }
     if recorded < built {
-        let failed = |reason: String| ReplayError::Migration { recorded, built, reason };
-        storage = match runner.run(&record.migration(&manifest.version, built), storage) {
-            Ok((Outcome { ending: Ending::Answer(_), .. }, migrated)) => migrated,
-            Ok((outcome, _)) => return Err(failed(format!("the migration {outcome}"))),
-            Err(ReplayError::Unrecorded(unrecorded)) => return Err(failed(unrecorded.to_string())),
-            Err(error) => return Err(error),
-        };
+        let call = record.migration(&manifest.version, built);
+        let (outcome, migrated) = runner.run(&call, storage.knowing(Ranges::whole()))?;
+        if !matches!(outcome.ending, Ending::Answer(_)) {
+            let reason = format!("the migration {outcome}");
+            return Err(ReplayError::Migration { recorded, built, reason });
+        }
+        storage = migrated.knowing(record.known_after(&outcome));
     }
     let (mut outcome, after) = runner.run(&record.call, storage.clone())?;
     outcome.has_incomparable_writes = recorded != built;
@@ -139,7 +139,7 @@ impl Runner<'_> {
         let invocation = Invocation::from_record(call);
         let rerun =
             self.executor.rerun(self.module, &self.limits, &invocation, Box::new(storage))?;
-        Ok((rerun.outcome, RecordedStorage::back(rerun.storage)))
+        Ok((rerun.outcome.judged(call), RecordedStorage::back(rerun.storage)))
     }
 }
 

@@ -10,11 +10,11 @@ use super::command::{Command, Effects};
 use super::outbox::Load;
 use crate::mail::{self, Origin};
 use crate::native::Backend;
-use crate::record::{Call, Differences, Entry, Mail, Outcome, Ranges, Record, Unrecorded};
+use crate::record::{
+    Call, Differences, Entry, Mail, Outcome, Ranges, Record, TURN_BEGINS, Unrecorded,
+};
 use crate::{Context, Failure, Layout, Response, StateMachine, Wake};
 
-/// The beginning of a turn's first query.
-const TURN_BEGINS: &[u8] = b"$turn n";
 /// The answer that asks for another query, and the beginning of that query.
 const TURN_GOES_ON: &[u8] = b"$turn m";
 
@@ -75,8 +75,8 @@ impl<M: StateMachine> TestHost<M> {
     /// The record's slot is then in use, with the record's rows and the call's writes, and with its key, caller,
     /// configuration and time. For later calls, rows that the record lacks are absent.
     ///
-    /// The rows of an older layout are migrated first. The host's layout is that of its last migration, so begin with
-    /// `migrate_layout(&LAYOUT, n, n)` if the plugin has the layout `n`.
+    /// The rows of an older layout are migrated first, as if the slot had no others. The host's layout is that of its
+    /// last migration, so begin with `migrate_layout(&LAYOUT, n, n)` if the plugin has the layout `n`.
     ///
     /// # Panics
     /// If the plugin panics or reads a row that the record lacks, if the file is no record, if its rows cannot be
@@ -108,7 +108,8 @@ impl<M: StateMachine> TestHost<M> {
         } else {
             self.run_with_turn(&call, &mut scene, wake)
         };
-        let outcome = Outcome { has_incomparable_writes: is_migrated, ..effects.outcome(&result) };
+        let mut outcome = effects.outcome(&result).judged(&call);
+        outcome.has_incomparable_writes = is_migrated;
         self.keep(effects);
         Replayed { differences: outcome.differences(&recorded), call, outcome, recorded }
     }
@@ -137,9 +138,11 @@ impl<M: StateMachine> TestHost<M> {
         }
         assert!(from < to, "the record has layout {from}, but this test host has layout {to}");
         let call = record.migration(&record.plugin.version, to);
+        scene.known = Ranges::whole();
         let (result, effects) = self.run_in(scene, &call, |context| {
             layout.migrate(context, &call.input).map(|()| Response::empty())
         });
+        scene.known = record.known_after(&effects.outcome(&result));
         if let Err(Failure { message, .. }) = result {
             panic!("the record's rows cannot be migrated from layout {from} to {to}: {message}");
         }

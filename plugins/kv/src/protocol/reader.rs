@@ -38,7 +38,7 @@ impl<'a> Reader<'a> {
         Ok(bytes)
     }
 
-    pub(super) const fn rest(self) -> &'a [u8] {
+    pub(super) const fn rest(&self) -> &'a [u8] {
         self.0
     }
 

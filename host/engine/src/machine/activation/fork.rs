@@ -71,7 +71,8 @@ impl ForkSwitch<'_> {
                 return Ok(end);
             }
         }
-        if layout(from) == layout(to) && overlay.writes(slot).eq(fork.overlay().writes(slot)) {
+        let before = fork.overlay();
+        if layout(from) == layout(to) && overlay.writes(slot).eq(before.writes(slot)) {
             return Ok(Migrated::Unchanged);
         }
         Ok(overlay.fork(slot, MAX_SAMPLE_BYTES).map_or(Migrated::TooLong, Migrated::Changed))
