@@ -38,6 +38,10 @@ fn faults_name_their_functions_and_replay_and_methods_have_profiles_and_metrics(
     stdout_of(&mut project.tool(&format!("deploy 0.1.0.wasm --endpoints {endpoint}")));
     let write = |commands: &str| fs::write(project.folder.join("commands.txt"), commands).unwrap();
 
+    // The keys share a slot.
+    post(&node, "cart/objects/c1/list", r#"{"item": "tea"}"#);
+    post(&node, "cart/objects/%7Bc1%7Dneighbour/list", r#"{"item": "caviar"}"#);
+
     let mut checks = Checks::default();
     for (line, call, stack) in FAULTS {
         checks.run(&format!("{call} in test"), || {
@@ -59,7 +63,11 @@ fn faults_name_their_functions_and_replay_and_methods_have_profiles_and_metrics(
         for log in [node.stderr(), client(&endpoint, "--keyspace cart plugin logs")] {
             assert!(!log.contains(SECRET) && !log.contains(&hex::encode(SECRET)), "{log}");
         }
-        project.write(&SOURCE.replace(r#"throw new Error("no price")"#, "return 1"));
+        let record = fs::read_to_string(folder.join("1.record")).unwrap();
+        let has = |text: &str| record.contains(&hex::encode(text));
+        assert_eq!(["tea", "neighbour", "caviar"].map(has), [true, false, false], "{record}");
+        // The mended code reads a row that the recorded call did not read.
+        project.write(&SOURCE.replace("+= priceOf(card)", r#"+= this.prices.get("tea") ?? 0"#));
         replay(&mut project.tool("replay faults/1.record"), "mended");
     });
     checks.run("the profile", || {

@@ -1,4 +1,4 @@
-import type { Cx, Int } from "raftkv-plugin";
+import { type Cx, type Int, Table } from "raftkv-plugin";
 
 function priceOf(card: string): Int {
   if (card !== "") throw new Error("no price");
@@ -30,5 +30,11 @@ export default class Cart {
 
   grow(cx: Cx): void {
     this.sum += hoard();
+  }
+
+  private prices = new Table<string, Int>();
+
+  list(cx: Cx, item: string): void {
+    this.prices.set(item, 3);
   }
 }
