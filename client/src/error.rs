@@ -136,7 +136,7 @@ pub enum Error {
     /// was done there.
     #[error(
         "{endpoint} leads to another cluster ({message}): check the endpoints, and make a new \
-         client if the cluster was founded anew"
+         client if the cluster was bootstrapped again"
     )]
     OtherCluster {
         /// The endpoint that was asked.

@@ -127,7 +127,7 @@ impl Watch {
         }
     }
 
-    /// Like [`next`](Self::next), but also returns at a progress mark, with no events and a fresh
+    /// Like [`next`](Self::next), but also returns at a progress notification, with no events and a fresh
     /// [`token`](Self::token).
     ///
     /// # Errors

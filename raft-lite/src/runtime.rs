@@ -512,7 +512,6 @@ impl MultiRaft {
     pub fn halt(&self, group: GroupId, replica: ReplicaId, reason: &str) {
         let found = self.registry.get(group).filter(|shared| shared.replica == replica);
         if let Some(shared) = found {
-            tracing::error!(group = group.0, "the replica is taken out of service: {reason}");
             shared.halt(reason.to_owned());
             self.send(group, Input::Notice(Notice::Wake(group)));
         }

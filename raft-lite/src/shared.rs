@@ -414,14 +414,18 @@ impl GroupShared {
         self.apply_backlog.fetch_sub(bytes, Ordering::AcqRel);
     }
 
-    /// Takes the replica out of service for good; the first reason stays.
+    /// Quarantines the replica permanently; the first reason stays.
     pub(crate) fn halt(&self, reason: String) {
-        tracing::error!(group = self.group.0, replica = self.replica.0, "replica halted: {reason}");
+        tracing::error!(
+            group = self.group.0,
+            replica = self.replica.0,
+            "the replica is quarantined: {reason}"
+        );
         self.halt.set(reason);
         self.standing.notify();
     }
 
-    /// Takes the replica out of service because the logs of the group contradict each other.
+    /// Quarantines the replica because the logs of the group contradict each other.
     pub(crate) fn dispute(&self, reason: String) {
         self.halt.mark_disputed();
         self.halt(reason);

@@ -27,7 +27,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The folder for a new backup has files in it, or another backup is being written there.
-    #[error("{} is not empty: name a new folder for the backup, or add --keep for a series", .0.display())]
+    #[error("{} is not empty: name a new folder for the backup, or add --keep to keep several backups there", .0.display())]
     FolderNotEmpty(PathBuf),
     /// A backup is incomplete or damaged.
     #[error("the backup cannot be used: {} {problem}", .path.display())]

@@ -254,7 +254,7 @@ impl Job<'_> {
         let marked = mark.shards.iter().map(|it| (it.group, it.applied_index, it.state_hash));
         let copied = manifest.parts.iter().map(|it| (it.group, it.applied_index, it.state_hash.0));
         if BTreeSet::from_iter(marked) != BTreeSet::from_iter(copied) {
-            let message = "the nodes have rebuilt another moment than the marked one".to_owned();
+            let message = "the nodes have rebuilt another moment than the requested one".to_owned();
             return Err(ClientError::Unavailable { message }.into());
         }
         let head = Head::new(self.origin.clone(), follower, &mark, &manifest, self.options);

@@ -256,10 +256,10 @@ impl Manifest {
         }
         let problem = match entries.folders.iter().any(|name| series::time_of(name).is_some()) {
             true => {
-                "is missing: this is a series, so name a backup that `backup list` shows, or use `restore FOLDER --before now`"
+                "is missing: this folder has several backups, so name one that `backup list` shows, or use `restore FOLDER --before now`"
             }
             false if entries.folders.iter().any(|name| is_chain(name)) => {
-                "is missing: this is a followed copy, so use `restore FOLDER --before now`, or a time"
+                "is missing: this is a continuous backup, so use `restore FOLDER --before now`, or a time"
             }
             false => "is missing: the backup did not finish, or this is another folder",
         };

@@ -157,7 +157,7 @@ pub struct Args {
     )]
     pub timeout: Option<Duration>,
 
-    /// Connect only to the given endpoints, never to other nodes: for tunnels, proxies and NAT.
+    /// Connect only to the addresses in --endpoints, never to other nodes: for tunnels, proxies and NAT.
     #[arg(long, global = true, help_heading = "Global options")]
     pub no_direct: bool,
 
@@ -513,7 +513,7 @@ pub struct ByPrefix {
     /// With --prefix: print the keys, and delete nothing.
     #[arg(long, requires = "prefix", conflicts_with_all = ["hex", "if_version"])]
     pub dry_run: bool,
-    /// Confirm that the empty prefix deletes all keys, and delete even if history cannot be marked.
+    /// Confirm that the empty prefix deletes all keys, and delete even if history cannot keep a moment first.
     #[arg(long, requires = "prefix", conflicts_with_all = ["hex", "if_version"])]
     pub force: bool,
 }

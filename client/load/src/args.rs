@@ -123,7 +123,7 @@ pub struct Args {
     #[arg(long, value_name = "N", value_parser = at_once)]
     pub batch: Option<usize>,
 
-    /// Connections to each endpoint, never more than callers. Fewer cost less
+    /// Connections to each node, never more than callers. Fewer cost less
     /// processor time a call; a machine with many cores may need more.
     #[arg(long, value_name = "N", default_value = "1", value_parser = count)]
     pub connections: usize,
@@ -156,7 +156,7 @@ pub struct Args {
     #[arg(long, value_enum, default_value_t)]
     pub route: Route,
 
-    /// Connect only to the given endpoints, never to other nodes: for tunnels, proxies and NAT.
+    /// Connect only to the addresses in --endpoints, never to other nodes: for tunnels, proxies and NAT.
     #[arg(long)]
     pub no_direct: bool,
 

@@ -41,9 +41,9 @@ export interface WatchOptions extends CallOptions {
   /** Resumes after this position of an earlier watch. */
   token?: string;
   keysOnly?: boolean;
-  /** The time between progress marks: 100 to 60,000; 5,000 by default. */
+  /** The time between progress notifications: 100 to 60,000; 5,000 by default. */
   progressMs?: number;
-  /** Yields an empty batch at each progress mark. */
+  /** Yields an empty batch at each progress notification. */
   yieldProgress?: boolean;
 }
 

@@ -1,6 +1,6 @@
 //! The guard: a consistency check of the state hashes that each shard's replicas report. A replica
 //! that differs from the majority is quarantined at once and rebuilt; without a majority all of
-//! them stop serving, and operators are alerted. Replicas that are down or halted are not waited
+//! them stop serving, and operators are alerted. Replicas that are down or quarantined are not waited
 //! for.
 //!
 //! It compares the rolling hash over everything applied (indexes, write sets, responses) at the
@@ -89,10 +89,10 @@ impl Guard {
         }
     }
 
-    /// Ends the duty under way. One that fails comes up again in a later round.
+    /// Ends the duty under way. A duty that fails comes up again in a later round.
     pub(crate) fn resume(&mut self, reply: Reply, exchange: &mut Exchange) {
         let silent = |what: &str, name: &str, error: ControlError| {
-            tracing::warn!("guard: {what} {name} does not answer: {}", error.cause());
+            tracing::warn!("consistency check: {what} {name} does not answer: {}", error.cause());
         };
         match self.0.pop_front() {
             Some(Duty::StopReusing { shard, .. }) => match reply.look() {
@@ -102,7 +102,7 @@ impl Guard {
             Some(Duty::FreshInstances(shard)) => match reply.outcome() {
                 Ok(ChangeOutcome::Applied(_)) => {}
                 Ok(_) => tracing::warn!(
-                    "guard: shard {} is busy; its plugin goes on as it is",
+                    "consistency check: shard {} is busy; its plugin goes on as it is",
                     shard.name
                 ),
                 Err(error) => silent("shard", &shard.name, error),
@@ -114,7 +114,7 @@ impl Guard {
             }
             Some(Duty::Rebuild(_)) => {
                 if let Err(error) = reply.one() {
-                    tracing::warn!("guard: the replica is not rebuilt now: {error}");
+                    tracing::warn!("consistency check: the replica is not rebuilt now: {error}");
                 }
             }
             None => {}
@@ -128,7 +128,7 @@ impl Guard {
             None => return,
             Some(Duty::StopReusing { group, shard, plugin }) => {
                 tracing::error!(
-                    "guard: replicas of shard {shard} differed twice within an hour: {plugin} is not \
+                    "consistency check: replicas of shard {shard} differed twice within an hour: {plugin} is not \
                      deterministic. Each command gets an instance of its own from now on, which is slower. \
                      Does the plugin keep anything in a static? `raft-kv-plugin test --determinism` finds it"
                 );
@@ -152,7 +152,7 @@ impl Guard {
                 of: Broken { shard, node, reason, differed_at },
             }) => {
                 tracing::error!(
-                    "guard: shard {shard} on node {node} is taken out of service: {reason}"
+                    "consistency check: the replica of {shard} on {node} is quarantined: {reason}"
                 );
                 exchange.record(Metric::Fenced { shard: shard.clone() });
                 let order = FenceOrder {
@@ -164,7 +164,9 @@ impl Guard {
                 Call::fence(node_number(node), order)
             }
             Some(Duty::Rebuild(Broken { shard, node, reason, differed_at })) => {
-                tracing::info!("guard: the replica of {shard} on {node} is rebuilt: {reason}");
+                tracing::info!(
+                    "consistency check: the replica of {shard} on {node} is rebuilt: {reason}"
+                );
                 let request =
                     Request::Rebuild(RebuildRequest { shard: shard.clone(), node: node.clone() });
                 let origin = Origin::Guard { reason: reason.clone(), differed_at: *differed_at };
@@ -317,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn who_differs_from_the_majority_is_named() {
+    fn the_replica_that_differs_from_the_majority_is_named() {
         let replicas =
             [said(1, &[(64, 5), (128, 6)]), said(2, &[(64, 5), (128, 6)]), said(3, &[(128, 9)])];
         assert_eq!(differ(&replicas, 3), Some((128, vec![3], true)));
@@ -341,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_majority_all_are_out() {
+    fn without_a_majority_all_replicas_are_quarantined() {
         let replicas = [said(1, &[(64, 1)]), said(2, &[(64, 2)]), said(3, &[(64, 3)])];
         assert_eq!(differ(&replicas, 3), Some((64, vec![1, 2, 3], false)));
         let pair = [said(1, &[(64, 1)]), said(2, &[(64, 2)])];

@@ -43,7 +43,7 @@ pub enum Found {
 pub struct Replica {
     /// The shard as this replica knows it.
     pub record: ShardRecord,
-    /// Why it is out of service; empty if it is not.
+    /// Why it is quarantined; empty if it is not.
     pub halted: String,
     /// The last entry in its state.
     pub applied: u64,
@@ -77,7 +77,7 @@ impl Replica {
     }
 }
 
-/// The ask for a shard's survey.
+/// The request that surveys a shard's replicas.
 pub(crate) fn ask(shard: &ShardDescriptor, now: Instant) -> Ask {
     Ask::All(Survey::calls(shard), Some(now + ANSWER_WITHIN))
 }
@@ -251,7 +251,7 @@ impl Survey {
             true => format!("entry {last}"),
             false => format!("entries {first} to {last}"),
         };
-        // The rebuild applies the source's log, but a halted replica may fail at its next entry again.
+        // The rebuild applies the source's log, but a quarantined replica may fail at its next entry again.
         let kept =
             if source.halted.is_empty() { source.last.max(source.applied) } else { source.applied };
         if kept > source.applied {
@@ -268,7 +268,7 @@ impl Survey {
             ));
             if !source.halted.is_empty() {
                 let (next, why) = (source.applied + 1, &source.halted);
-                lost.push(format!("{from} went out of service before entry {next}: {why}"));
+                lost.push(format!("{from} was quarantined before entry {next}: {why}"));
             }
         }
         if last > committed.max(kept) {
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_lacks_slots_of_the_shard_is_no_source() {
+    fn a_shard_is_not_rebuilt_from_a_replica_that_lacks_slots() {
         let halted = || replica("its disk broke", [5, 5, 5], 1);
         let mut survey = survey([halted(), halted(), halted()]);
         assert_eq!(survey.check("node1", false), Ok(()));
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_with_a_part_of_a_backup_is_no_source() {
+    fn a_shard_is_not_rebuilt_from_a_partly_restored_replica() {
         let restoring = |is_sealed| Phase::Restoring { backup: BackupId(7), is_sealed };
         let halted_in = |phase| {
             let mut found = replica("its disk broke", [5, 5, 5], 1);

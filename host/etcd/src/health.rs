@@ -66,7 +66,7 @@ impl EtcdFront {
             }
             Check::Integrity => fail_if(
                 replica().is_some_and(|own| own.halted.is_some() || own.suspended.is_some()),
-                "this node's replica is out of service: see `raft-kv-client status`",
+                "this node's replica is quarantined: see `raft-kv-client status`",
             ),
             Check::NonLearner => fail_if(
                 replica().is_some_and(|own| own.membership.learners.contains_key(&own.replica)),

@@ -22,7 +22,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 const IN_ORDER_AFTER: Duration = Duration::from_secs(60);
 
 static RESTARTS: LazyLock<IntCounterVec> = LazyLock::new(|| {
-    let help = "Background tasks that panicked and began anew";
+    let help = "Background tasks that panicked and were restarted";
     register_int_counter_vec!("raftkv_task_restarts_total", help, &["task"])
         .expect("the name is valid and used once")
 });
@@ -52,7 +52,7 @@ where
         if began.elapsed() >= IN_ORDER_AFTER {
             backoff.reset();
         }
-        tracing::error!("the task {name} panicked; it begins anew in {:?}", backoff.pause());
+        tracing::error!("the task {name} panicked; it restarts in {:?}", backoff.pause());
         backoff.wait().await;
     }
 }
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_task_that_panics_begins_anew_until_it_ends_by_itself() {
+    async fn a_task_is_restarted_after_each_panic_until_it_returns() {
         let mut begun = 0;
         supervise("unit-test", || {
             begun += 1;

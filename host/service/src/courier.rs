@@ -37,7 +37,8 @@ use super::{
 use shard::{Courier, Desk};
 use shares::Shares;
 
-/// The letters that a node has under way to shards, and again the long answers that it keeps for a retry.
+/// The memory for the messages that a node has under way to shards. The long answers that it keeps for
+/// retries may take as much again.
 const MEMORY_BYTES: usize = 32 << 20;
 /// The threads that read outboxes at once.
 const READERS: usize = 4;
@@ -64,7 +65,7 @@ pub struct Couriers {
     unsettled: Shares<KeyspaceId>,
     long_answers: Arc<Semaphore>,
     long_answer_shares: Shares<KeyspaceId>,
-    /// The flights that take turns of workflows. A keyspace gets half of them.
+    /// Bounds the concurrent batches that run workflows' code. One keyspace may use half of the permits.
     turns: Arc<Semaphore>,
     turn_shares: Shares<KeyspaceId>,
 }
@@ -93,7 +94,7 @@ impl Trouble {
     /// The error without any of the keyspace's data.
     fn summary(&self) -> String {
         match self.is_hold {
-            true => "a message or a callback fails, and is held until an activation ends".into(),
+            true => "a message or a callback fails, and waits until an activation ends".into(),
             false => self.error.clone(),
         }
     }
@@ -210,7 +211,7 @@ impl Couriers {
         }
     }
 
-    /// Those of the shards that this node leads and that have ever sent a message.
+    /// The backlogs of the shards that this node leads and that have ever sent a message.
     pub fn backlogs(&self) -> Vec<Backlog> {
         let is_wanted =
             |desk: &&Arc<Desk>| desk.has_sent.load(Relaxed) && self.raft.leads(desk.group);

@@ -49,7 +49,7 @@ impl UserDoubt {
         match self {
             UserDoubt::NoCopy => "has not learned the cluster's users yet",
             UserDoubt::TooOld => {
-                "has not reached the leader of meta within max-age, so its copy of the cluster's \
+                "has not reached the meta group's leader within max-age, so its copy of the cluster's \
                  users may be outdated"
             }
         }

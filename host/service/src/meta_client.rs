@@ -71,7 +71,7 @@ impl MetaClient {
 
     fn route(&self) -> Result<Arc<ShardRoute>, ServiceError> {
         self.routing.table().group(META_GROUP).cloned().ok_or_else(|| {
-            let reason = "the cluster's own group is not known here yet".to_owned();
+            let reason = "the meta group is not known here yet".to_owned();
             ServiceError::ShardUnavailable {
                 shard: raft_kv_topology::meta::META_NAME.to_owned(),
                 reason,
@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_begin_in_doubt_is_repeated_and_only_before_the_deadline() {
+    fn only_a_begin_with_an_unknown_outcome_is_retried_until_the_deadline() {
         let later = Instant::now() + Duration::from_secs(600);
         let unknown = ServiceError::OutcomeUnknown { reason: String::new() };
         let refused = ServiceError::Conflict { message: String::new() };

@@ -92,7 +92,7 @@ impl Metrics {
         *self.decisions.lock().entry((kind.to_owned(), reason.to_owned())).or_default() += 1;
     }
 
-    /// Counts a replica that the consistency check took out of service.
+    /// Counts a replica that the consistency check has quarantined.
     pub fn count_fenced(&self, shard: &str) {
         *self.fenced.lock().entry(shard.to_owned()).or_default() += 1;
     }
@@ -157,7 +157,7 @@ impl Metrics {
         for ((kind, reason), count) in self.decisions.lock().iter() {
             family.sample(&[("kind", kind.as_str()), ("reason", reason.as_str())], count);
         }
-        let help = "Replicas taken out of service because their state differed from the others'";
+        let help = "Replicas quarantined because their state differed from the others'";
         let mut family = page.counter("raftkv_replicas_fenced_total", help);
         for (shard, count) in self.fenced.lock().iter() {
             family.sample(&[("shard", shard.as_str())], count);

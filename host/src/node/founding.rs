@@ -170,7 +170,7 @@ fn log_bootstrap(config: &NodeConfig, born: &Born) {
     if config.upgrade.hold_level == Some(level) && level < FeatureLevel::NEWEST {
         tracing::warn!(
             "upgrade.hold-level keeps the new cluster at feature level {level}, without the features \
-             of later levels: `raft-kv-client cluster raise-level` ends the hold"
+             of later levels: `raft-kv-client cluster raise-level` ends the level hold"
         );
     }
 }
@@ -494,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn of_many_members_some_replicate_each_shard() {
+    fn with_many_members_each_shard_is_on_a_subset() {
         let mut large = identity(1, 256, 10);
         large.members = (1..=6)
             .map(|n| MemberRecord {

@@ -115,7 +115,7 @@ fn a_misfit_waits_for_the_version_that_takes_it() {
     for command in [">01+a", ">01?b", ">01+c"] {
         apply(&node, "a", command);
     }
-    let attempts = || await_error(&node, "held until an activation ends")["attempts"].as_u64();
+    let attempts = || await_error(&node, "waits until an activation ends")["attempts"].as_u64();
     wait_for("several attempts", PATIENCE, || attempts().filter(|attempts| *attempts > 4));
     await_text(&node, "default", "t", "a");
     run(&node, "plugin activate postman 1.1.0");

@@ -59,7 +59,10 @@ async fn a_replica_that_differs_from_the_others_is_made_anew() {
     client.apply(key, "i").await.unwrap();
     cluster.assert_replicas_identical().await;
     let log = logs(&cluster);
-    assert!(log.contains("is taken out of service"), "{log}");
+    assert!(
+        log.contains("consistency check: the replica of ") && log.contains(" is quarantined: "),
+        "{log}"
+    );
 }
 
 #[tokio::test]

@@ -173,7 +173,7 @@ async fn a_shard_whose_replicas_all_fail_is_rebuilt_from_one_of_them_or_given_up
     assert_eq!(preview.status, 200, "{}", preview.text());
     let preview = preview.json();
     assert!(preview["replicas"].as_array().unwrap().iter().all(|r| r["state"] == "halted"));
-    assert!(preview["may_be_lost"].to_string().contains("node2 went out of service before entry"));
+    assert!(preview["may_be_lost"].to_string().contains("node2 was quarantined before entry"));
 
     // The node that is asked may stop before it answers.
     let mut http = cluster.node(0).http();

@@ -150,7 +150,7 @@ async fn a_node_that_has_missed_switches_catches_up_by_a_snapshot() {
         let installed = [r#"kind="install""#, r#"result="ok""#];
         (Metrics::of(cluster.node(2)).sum("raftkv_snapshots_total", &installed) > 0.0).then_some(())
     });
-    assert!(!cluster.node(2).stderr().contains("replica halted"));
+    assert!(!cluster.node(2).stderr().contains("the replica is quarantined"));
     cluster.assert_replicas_identical().await;
     cluster.kill(0);
     let answer = Answer::read(&client.apply("key0", "i").await.unwrap());

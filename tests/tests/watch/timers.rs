@@ -206,7 +206,9 @@ async fn spinning_and_failing_slots_hold_up_no_other_timer() {
     assert_ticking(&client, &["b", "c"], "beside the others").await;
     assert_eq!(wakes(&client, "a").await, before);
     assert!(Metrics::of(&node).sum("raftkv_wakes_total", &[r#"result="failed""#]) >= 2.0);
-    wait_for("a log line", WITHIN, || node.stderr().find("shard shard_0: a wake failed in slot"));
+    wait_for("a log line", WITHIN, || {
+        node.stderr().find("shard shard_0: a timer or a gradual step failed in slot")
+    });
     client.apply("a", "tick").await.unwrap();
     assert_ticking(&client, &["a"], "once they succeed").await;
 }

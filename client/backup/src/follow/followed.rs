@@ -93,7 +93,7 @@ impl Followed {
         let path = folder.path().to_owned();
         match chains.first() {
             None if found.is_empty() => Ok(None),
-            None => Err(Error::damaged(&path, "has no followed backup that is complete")),
+            None => Err(Error::damaged(&path, "has no complete continuous backup")),
             Some(first) if chains.iter().any(|chain| chain.head.origin != first.head.origin) => {
                 let problem = "it has copies of different clusters or keyspaces: name a sub-folder";
                 Err(Error::invalid(&path, problem))

@@ -12,13 +12,13 @@ use super::history::before;
 pub enum BackupCommand {
     /// Back up a keyspace and its plugins into a new folder or to S3, while it serves.
     Create(CreateBackup),
-    /// Keep a copy of a keyspace at most 10 s behind it, in a folder or in S3, until stopped.
+    /// Keep a continuous backup of a keyspace, at most 10 s behind it, in a folder or in S3, until stopped.
     Follow(FollowBackup),
     /// List the backups in a folder or in S3; this needs no cluster.
     List {
         /// The folder above the backups, or `s3://BUCKET/PREFIX`.
         dir: PathBuf,
-        /// Exit with 4 unless a complete backup of one moment, or a followed copy, is at most this old, such as 2h.
+        /// Exit with 4 unless a complete backup of one moment, or a continuous backup, is at most this old, such as 2h.
         #[arg(long, value_name = "DURATION", value_parser = super::ttl)]
         max_age: Option<Duration>,
         /// Let --max-age also count backups that are not one moment, such as those of --no-pause.
@@ -69,7 +69,7 @@ pub struct CreateBackup {
     /// Let writes wait at most this long for one attempt to fix the moment (default and limit: 1s).
     #[arg(long, value_name = "DURATION", value_parser = pause)]
     pub max_pause: Option<Duration>,
-    /// Let no write wait: each shard is read as it is at its turn, so the backup is not one moment.
+    /// Let no write wait: the shards are read at different times, so the backup is not one moment.
     #[arg(long, conflicts_with = "max_pause")]
     pub no_pause: bool,
     /// Encrypt the backup to the public keys of age in this file.
@@ -83,12 +83,12 @@ pub struct CreateBackup {
 
 #[derive(Debug, clap::Args)]
 pub struct FollowBackup {
-    /// The folder, or `s3://BUCKET/PREFIX`: new, empty, or with an earlier copy of this keyspace.
+    /// The folder, or `s3://BUCKET/PREFIX`: new, empty, or with an earlier continuous backup of this keyspace.
     pub dir: PathBuf,
     /// Keep each time restorable for this long (default: 72h).
     #[arg(long, value_name = "DURATION", value_parser = super::ttl)]
     pub keep_for: Option<Duration>,
-    /// Encrypt the copy to the public keys of age in this file.
+    /// Encrypt the backup to the public keys of age in this file.
     #[arg(long, value_name = "FILE")]
     pub recipients: Option<PathBuf>,
     /// Without AWS_ACCESS_KEY_ID, fetch keys for S3 for the role of this machine or pod.
@@ -127,7 +127,7 @@ pub struct Restore {
     /// Encrypt the saved data, and a moment's files, to the public keys of age in this file (default: those of --identity, if the backup is encrypted).
     #[arg(long, value_name = "FILE", requires = "writes_files")]
     pub recipients: Option<PathBuf>,
-    /// Restore the last moment of history or of a followed copy, or the newest backup of one moment below the folder, from before this time: 2026-05-04T09:30:00Z, 2h (ago), or now.
+    /// Restore the last moment of history or of a continuous backup, or the newest backup of one moment below the folder, from before this time: 2026-05-04T09:30:00Z, 2h (ago), or now.
     #[arg(long, value_name = "TIME", value_parser = before, conflicts_with = "abort")]
     pub before: Option<Before>,
     /// Take the moment from the history of this keyspace, which may be deleted. The copy in --keyspace is paused until `keyspace resume`.
@@ -140,7 +140,7 @@ pub struct Restore {
     /// Let --before also choose a backup that is not one moment.
     #[arg(long, requires = "before")]
     pub any_moment: bool,
-    /// First restore a set's users and turn authentication on, and name the tokens that are valid again, revoked ones included.
+    /// First restore the users from a backup of all keyspaces, turn authentication on, and name the tokens that are valid again, revoked ones included.
     #[arg(long, conflicts_with = "abort")]
     pub users: bool,
     /// Restore the users as --users does, and no data.
@@ -149,7 +149,7 @@ pub struct Restore {
     /// Restore the backup of a cluster with users or client certificates even if this cluster serves anyone.
     #[arg(long, conflicts_with = "abort")]
     pub allow_open: bool,
-    /// Let those who could use a deleted keyspace of this name use the backup of another keyspace, and restore roles under a name that may be another tenant's.
+    /// Let the users of a deleted keyspace of this name use the backup of another keyspace, and restore roles under a name that may be another tenant's.
     #[arg(long, conflicts_with = "abort")]
     pub keep_access: bool,
     #[command(flatten)]

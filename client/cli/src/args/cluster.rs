@@ -231,8 +231,8 @@ pub enum BalancerCommand {
 pub enum ClusterCommand {
     /// Show the feature level, and why it does not rise.
     Level,
-    /// Keep the feature level from rising by itself, so that nodes can go back to the older release.
+    /// Set a level hold: keep the feature level from rising by itself, so that nodes can go back to the older release.
     HoldLevel,
-    /// Raise the feature level now, and lift a hold. This cannot be undone.
+    /// Raise the feature level now, and end a level hold. This cannot be undone.
     RaiseLevel,
 }

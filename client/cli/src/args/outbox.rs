@@ -26,19 +26,19 @@ pub struct MessageSelection {
     /// Only waiting messages.
     #[arg(long)]
     pub waiting: bool,
-    /// Only those to this keyspace.
+    /// Only messages to this keyspace.
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub to: Option<String>,
-    /// Only those to this endpoint.
+    /// Only messages to this endpoint.
     #[arg(long, value_name = "NAME", conflicts_with = "to", value_parser = NonEmptyStringValueParser::new())]
     pub endpoint: Option<String>,
-    /// Only those that this key has sent.
+    /// Only messages that this key has sent.
     #[arg(long, value_name = "KEY", value_parser = NonEmptyStringValueParser::new())]
     pub sender: Option<String>,
-    /// Only those whose path below the endpoint's URL, or whose target's key, begins with this.
+    /// Only messages whose path below the endpoint's URL, or whose target's key, begins with this.
     #[arg(long, value_name = "PREFIX", value_parser = NonEmptyStringValueParser::new())]
     pub path: Option<String>,
-    /// Only those whose error contains this.
+    /// Only messages whose error contains this.
     #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     pub error: Option<String>,
 }

@@ -17,13 +17,13 @@ pub struct TimerSelection {
     /// Only the timers of this object or routing key.
     #[arg(id = "object", value_name = "KEY", value_parser = NonEmptyStringValueParser::new())]
     pub key: Option<String>,
-    /// Only those of this object type.
+    /// Only timers of this object type.
     #[arg(long = "type", value_name = "TYPE", value_parser = NonEmptyStringValueParser::new())]
     pub object_type: Option<String>,
-    /// Only those of this name.
+    /// Only timers with this name.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     pub name: Option<String>,
-    /// Only those that are parked.
+    /// Only parked timers.
     #[arg(long)]
     pub parked: bool,
 }

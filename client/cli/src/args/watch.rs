@@ -34,7 +34,7 @@ pub struct Watch {
     /// Print only these kinds of changes.
     #[arg(long, value_name = "KIND,KIND", value_delimiter = ',', conflicts_with = "topic")]
     kind: Vec<Kind>,
-    /// Print a resume token at the start, after each batch of events, and at each progress mark.
+    /// Print a resume token at the start, after each batch of events, and at each progress notification.
     #[arg(long)]
     pub print_tokens: bool,
     /// Continue after a token of --print-tokens.
@@ -44,7 +44,7 @@ pub struct Watch {
     /// Exit after N events, besides listed keys; with --print-tokens, at the next token.
     #[arg(long, value_name = "N")]
     pub count: Option<u64>,
-    /// The time between progress marks, 100ms to 60s. A node that misses three is given up.
+    /// The time between progress notifications, 100ms to 60s. A node that misses three is given up.
     #[arg(long, value_name = "DURATION", value_parser = wait, default_value = "5s")]
     pub progress: Duration,
     /// Read and print keys and topics in hexadecimal.

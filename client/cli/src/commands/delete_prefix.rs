@@ -129,7 +129,7 @@ async fn mark(
             Ok(Some(command))
         }
         Err(error) if force || is_lasting(&error) => {
-            printer.warn(&format!("no moment of history is marked before the deletion: {error}"));
+            printer.warn(&format!("history has kept no moment before the deletion: {error}"));
             Ok(None)
         }
         Err(error) => {

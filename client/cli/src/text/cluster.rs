@@ -214,7 +214,8 @@ pub fn rebuild_preview(preview: &RebuildPreview) -> String {
     rows.extend(preview.replicas.iter().map(|replica| {
         [
             replica.node_id.clone(),
-            replica.state.clone(),
+            // The API calls a quarantined replica `halted`.
+            replica.state.replace("halted", "quarantined"),
             replica.applied_index.to_string(),
             replica.commit_index.to_string(),
             replica.last_index.to_string(),
@@ -249,14 +250,14 @@ pub fn time_change(shard: &str, change: &TimeChange, dry_run: bool) -> String {
     )
 }
 
-/// The row for a failed replica.
+/// The row for a quarantined replica.
 fn failed(replica: &FailedReplica) -> [String; 2] {
     let FailedReplica { node_id, reason, rebuilds, .. } = replica;
     let again = match rebuilds {
         0 => String::new(),
         times => format!(" (rebuilt {times} times in the last hours; the delay grows each time)"),
     };
-    [format!("failed on {node_id}"), format!("{reason}{again}")]
+    [format!("quarantined on {node_id}"), format!("{reason}{again}")]
 }
 
 /// The details of a shard.

@@ -81,8 +81,8 @@ async fn a_rebuild_can_be_tried_and_names_what_may_be_lost() {
     let (node, at) = node(Course::DONE).await;
     let tried = run(&at, "shard rebuild a --from node2 --dry-run".split(' ')).await.text();
     let expected = "\
-NODE   STATE   APPLIED  COMMITTED  LAST  STATE HASH        REASON
-node2  halted  5        6          6     00000000000000aa  its disk broke
+NODE   STATE        APPLIED  COMMITTED  LAST  STATE HASH        REASON
+node2  quarantined  5        6          6     00000000000000aa  its disk broke
 
 may be lost:
   entry 6: committed

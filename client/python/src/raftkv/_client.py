@@ -281,7 +281,8 @@ class AsyncClient:
         """Watches one of `key`, `prefix`, `topic` and `topic_prefix`.
 
         The watch sees every write that begins after this returns, or all after the token `resume`.
-        `routing_key` limits topics to one slot. `progress` is the interval of progress marks.
+        `routing_key` limits topics to one slot. `progress` is the time between progress
+        notifications.
         `object_type` selects the topics of a type other than the plugin's main one.
         """
         fields = {"key": key, "prefix": prefix, "topic": topic, "topic_prefix": topic_prefix}

@@ -124,7 +124,7 @@ class AsyncWatch(Stream[list[Event]]):
         return self._token
 
     async def next(self, timeout: float | None = None, *, progress: bool = False) -> list[Event]:
-        """Waits for a batch; with `progress`, a progress mark counts as an empty one.
+        """Waits for a batch; with `progress`, a progress notification counts as an empty one.
 
         Raises TimeoutError after `timeout` seconds. Neither that nor a cancellation loses events.
         Any `Error` of the stream ends the watch, and later calls repeat it.

@@ -13,7 +13,7 @@ use raft_lite::NodeId;
 use super::{Imbalance, Review, Rules};
 
 impl Rules {
-    /// The cluster's own group has an odd number of replicas, up to five.
+    /// The meta group has an odd number of replicas, up to five.
     pub(super) fn keep_meta(&mut self, review: &mut Review<'_>) {
         let Review { copy, now, .. } = *review;
         let Some(meta) = copy.shards.get(&META_GROUP) else { return };
@@ -41,7 +41,7 @@ impl Rules {
             && !review.observed.exposes(copy, meta, &add(to))
             && self.timers.lasts(Imbalance::Short(META_GROUP), self.config.settle / 4, now)
         {
-            let why = format!("{wanted} nodes should replicate the cluster's own group");
+            let why = format!("{wanted} nodes should replicate the meta group");
             review.begin_move(meta, add(to), "short", why);
         }
     }
@@ -62,7 +62,7 @@ impl Rules {
     }
 
     /// Removes a replica that its node has lost, or an abandoned learner; a replacement is added
-    /// later. Halted replicas are rebuilt instead (`repair`).
+    /// later. Quarantined replicas are rebuilt instead (`repair`).
     pub(super) fn drop_lost(&mut self, review: &mut Review<'_>) {
         let Review { observed, copy, now, .. } = *review;
         let meta = copy.shards.get(&META_GROUP);

@@ -1,7 +1,7 @@
 //! Rebuilding a shard from one of its replicas, when too few of them work for a leader.
 //!
 //! A new group is created on that replica's node, from its state and log; no data moves. This ends
-//! the old group: its replicas are fenced first, and its id is never reused. They are removed one
+//! the old group: its replicas are quarantined first, and its id is never reused. They are removed one
 //! by one as the new group reaches their nodes, so a shard that had two copies always keeps two.
 //!
 //! Until the step that opens the new group is on record, the rebuild can be rolled back: the slots
@@ -60,7 +60,7 @@ pub(crate) fn begin(at: &Attempt<'_>, rebuild: &RebuildShard) -> Next {
     match rebuild.step {
         RebuildShardStep::Refound if at.operation.is_undone() => {
             let why = at.operation.why_undone();
-            undone(format!("{why}; the shard's replicas stay out of service"))
+            undone(format!("{why}; the shard's replicas stay quarantined"))
         }
         RebuildShardStep::Refound => look.resume(Stage::Founded),
         _ if at.copy.shards.contains_key(&child) => {
@@ -103,11 +103,11 @@ pub(crate) fn resume(at: &Attempt<'_>, rebuild: &RebuildShard, stage: Stage, rep
             ask(Call::Failpoint("refound"))
                 .then(Call::found(node_number(from), &shard, folder))
                 .then(Call::Failpoint("refounded"))
-                .before(wait(format!("node {from} is founding the shard anew")))
+                .before(wait(format!("node {from} is rebuilding the shard")))
         }
         Stage::Opened { is_draining } => match reply.response() {
             Ok(response) => open(at, rebuild, response.replica),
-            // The earlier step rolls it back.
+            // Return to the step `Refound`, which rolls the rebuild back.
             Err(_) if is_draining && is_given_up(at) => {
                 go_to(at, rebuild, RebuildShardStep::Refound)
             }
@@ -143,7 +143,7 @@ fn check(at: &Attempt<'_>, rebuild: &RebuildShard, survey: Survey) -> Next {
     }
 }
 
-/// Takes all replicas that can be reached out of service for good, so that none of them leads beside the
+/// Permanently quarantines all replicas that can be reached, so that none of them leads beside the
 /// new group.
 fn fence_all(founding: Box<Founding>, from: &str) -> Next {
     let fences = founding.survey.found().map(|(node, replica)| {
@@ -178,7 +178,7 @@ fn open(at: &Attempt<'_>, rebuild: &RebuildShard, found: Option<ReplicaReport>) 
                  to rebuild it from another replica"
             ));
         }
-        // It took no write, and must not begin to when its node restarts.
+        // The new replica has accepted no write. Quarantine it, so that it accepts none after a restart.
         return ask(fence(from, &record, halted)).before(go_to(
             at,
             rebuild,

@@ -92,7 +92,7 @@ pub struct Born {
 pub enum Found {
     /// The configured members have a cluster.
     Born(Born),
-    /// They have none, but this node is a member of the caller's.
+    /// The configured members have no cluster, but a node has called whose cluster includes this node.
     Called(MemberCall),
 }
 
@@ -118,7 +118,7 @@ pub enum BirthError {
     /// Another initial member would start the cluster at a level that this build does not serve at.
     #[error(
         "node {other} would start the cluster at feature level {level}: it runs a release before \
-         0.3.0, or holds the level; run this release on all initial nodes"
+         0.3.0, or has a level hold; run this release on all initial nodes"
     )]
     Level { other: String, level: FeatureLevel },
     /// The protocol versions differ.
@@ -332,7 +332,7 @@ impl Introduction {
             None => format!("{hindrance}: waiting for {missing}"),
             Some(_) => format!(
                 "{hindrance}: what it held before may be lost, so the node has no vote until a \
-                 majority of the nodes that keep the cluster's own state, with their data, has \
+                 majority of the nodes of the meta group, with their data, has \
                  taken note of that; start those that still have their data (if too few do, as with one \
                  node of two, keep their folders and see \"A lost majority\" in docs/operations.md); \
                  waiting for {missing}"
@@ -446,7 +446,8 @@ fn alternate_zones(members: &mut [Member], zones: &BTreeMap<String, String>) {
 /// A member's bootstrap state.
 enum Met {
     Born(Born),
-    /// It belongs to no cluster; its folder is known, and the highest level that it accepts.
+    /// The member belongs to no cluster yet. It has reported its folder's number, and the highest feature
+    /// level that it accepts.
     Unborn(Member, FeatureLevel),
 }
 
@@ -531,13 +532,13 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_belongs_to_no_cluster_is_met_with_its_folder() {
+    fn a_member_without_a_cluster_reports_its_folder() {
         let met = check_as(answer(2, founding([0; 3]), None)).unwrap();
         assert!(matches!(met, Met::Unborn(member, _) if member.folder == 72));
     }
 
     #[test]
-    fn a_born_cluster_knows_the_folders_it_was_born_with() {
+    fn a_cluster_records_the_folders_of_its_initial_members() {
         let answer = answer(2, founding([71, 72, 73]), Some("c"));
         let Ok(Met::Born(born)) = check_as(answer) else { panic!("it is born") };
         assert_eq!(born.cluster_id, "c");

@@ -30,7 +30,7 @@ const CREDIT_BYTES: i64 = 4 << 20;
 /// A shortage is over when no order has met it for this long.
 const SHORTAGE_LASTS: Duration = Duration::from_secs(60);
 const LONGEST_HOLD: Duration = Duration::from_secs(3600);
-/// Shorter, since nothing else ends the hold of a build that is stuck.
+/// A message waits less long for an index, since nothing else ends its wait if the index's build is stuck.
 const LONGEST_WAIT_FOR_INDEX: Duration = Duration::from_secs(300);
 const META_PATIENCE: Duration = Duration::from_secs(1);
 /// The budget is charged this for a flight's entries, and a nanosecond for each unit of fuel.
@@ -209,8 +209,8 @@ impl Stage {
         let what = ["a handler", "a callback"][self as usize];
         let awaits_index = error_name(&hold.error) == Some(INDEX_BUILDING);
         let until = if awaits_index { "an index is built" } else { "an activation ends" };
-        let error = format!("held until {until}, because {what} fails: {:.512}", hold.error);
-        // The hash would keep the memory of the whole answer.
+        let error = format!("waits until {until}, because {what} fails: {:.512}", hold.error);
+        // Copy the hash: as a slice of the answer it would keep the whole answer in memory.
         (hold.module, hold.error) = (hold.module.to_vec().into(), String::new());
         let since = before.map_or_else(Instant::now, |(_, since)| since);
         let misfit = &mut holds.get_or_insert_default().0[self as usize];
@@ -259,7 +259,8 @@ impl Courier {
         answers.map_err(|error| error.to_string())
     }
 
-    /// Makes the misfits final that no activation can mend, each up to a number.
+    /// Ends the wait of failing messages that no activation can mend: their failures become final. Each pair
+    /// has the last message number that this applies to.
     pub(super) async fn judge(&self, held: Vec<(&mut Holds, u64)>, target: KeyspaceId) {
         let mut is_current = None;
         for (holds, through) in held {
@@ -298,7 +299,7 @@ impl Courier {
         }
     }
 
-    /// Pays for those of some ended letters that belong to long chains.
+    /// Charges the node's budget for the ended messages that belong to long chains.
     pub(super) fn charge(&self, hops: &[u32], fuel: u64) {
         let long = hops.iter().filter(|hops| **hops > FREE_HOPS).count();
         if long > 0 {

@@ -87,7 +87,7 @@ impl MetaClient {
         match timeout(ANSWER_WITHIN, self.network.call(node, MetaVersionOrder {})).await {
             // A read has no effect, so it can be retried.
             Ok(Err(RequestError::OutcomeUnknown(_) | RequestError::Stopping)) | Err(_) => {
-                Err(RequestError::Unavailable("meta's leader does not answer".to_owned()))
+                Err(RequestError::Unavailable("the meta group's leader does not answer".to_owned()))
             }
             Ok(answer) => answer,
         }
@@ -95,7 +95,8 @@ impl MetaClient {
 
     /// A version of meta that has every change acknowledged so far. Runs at its leader.
     pub(crate) async fn version_here(&self) -> Result<u64, RequestError> {
-        let gone = || RequestError::Unavailable("it has no working replica of meta".to_owned());
+        let gone =
+            || RequestError::Unavailable("it has no working replica of the meta group".to_owned());
         if !self.routing.has_replica(META_GROUP) {
             return Err(gone());
         }

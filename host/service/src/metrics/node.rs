@@ -39,7 +39,7 @@ pub struct NodeFigures {
     pub running_operations: usize,
     /// The replicas of shards on this node.
     pub replicas: Vec<ReplicaFigures>,
-    /// The replica of the cluster's own group, if it is on this node.
+    /// The replica of the meta group, if it is on this node.
     pub meta: Option<GroupStatus>,
     /// The other nodes.
     pub peers: Vec<PeerFigures>,
@@ -138,7 +138,7 @@ pub struct ZoneFigures {
     pub name: String,
     /// The number of such shards.
     pub shards_at_risk: usize,
-    /// Whether the cluster's own group is among them.
+    /// Whether the meta group is among them.
     pub is_meta_at_risk: bool,
 }
 
@@ -184,7 +184,7 @@ impl NodeFigures {
         let help = "Shards with fewer reachable voters than they should have";
         page.gauge("raftkv_shards_under_replicated", help).set(self.under_replicated_shards);
         let help = "Nodes on which an entry of a file or a setting differs, and the first of them; \
-                    only on the leader of meta";
+                    only on the meta group's leader";
         let mut family = page.gauge("raftkv_differences", help);
         for ((entry, node), count) in &self.differences {
             family.sample(&[("entry", entry.as_str()), ("node_id", node.as_str())], count);
@@ -199,9 +199,9 @@ impl NodeFigures {
         }
         let groups = self.replicas.iter().map(|replica| &replica.status).chain(&self.meta);
         let quarantined = groups.filter(|status| status.halted.is_some()).count();
-        let help = "Replicas on this node that are out of service";
+        let help = "Quarantined replicas on this node";
         page.gauge("raftkv_replicas_quarantined", help).set(quarantined);
-        let help = "Cluster operations under way, such as splits and migrations";
+        let help = "Cluster operations under way, such as splits and moves of replicas";
         page.gauge("raftkv_operations_running", help).set(self.running_operations);
     }
 
@@ -235,11 +235,11 @@ impl NodeFigures {
                 family.set(value(status));
             }
         };
-        let help = "Raft term of the cluster's own group";
+        let help = "Raft term of the meta group";
         of_meta(page.gauge("raftkv_meta_term", help), |status| status.term.0);
-        let help = "Highest committed log index of the cluster's own group";
+        let help = "Highest committed log index of the meta group";
         of_meta(page.gauge("raftkv_meta_commit_index", help), |status| status.commit.0);
-        let help = "1 if this node leads the cluster's own group and drives cluster operations";
+        let help = "1 if this node leads the meta group and drives cluster operations";
         of_meta(page.gauge("raftkv_meta_leader", help), leads);
         let elections = self.activity.elections;
         let help = "Times that a follower on this node began to campaign";
@@ -304,7 +304,7 @@ impl NodeFigures {
         page.gauge("raftkv_storage_disk_slow", help).set(u8::from(self.vitals.is_slow));
         let help = "1 if the node has refused calls for overload within the last 10 s";
         page.gauge("raftkv_server_overloaded", help).set(u8::from(self.vitals.is_overloaded));
-        let help = "Median time of the last ten trial syncs on the log's disk; 0 on a single node";
+        let help = "Median time of the last ten test syncs on the log's disk; 0 on a single node";
         let seconds = self.vitals.sync_micros as f64 / 1e6;
         page.gauge("raftkv_storage_disk_sync_seconds", help).set(seconds);
     }

@@ -14,10 +14,10 @@ pub(super) struct Counters {
 }
 
 pub(super) static COUNTERS: LazyLock<Counters> = LazyLock::new(|| {
-    let help = "Wakes that this node proposed as a leader, and that ran";
+    let help = "Commands that fire a slot's due timers, which this node proposed as a leader, and which ran";
     let [succeeded, failed] = series("raftkv_wakes_total", help, "result", ["ok", "failed"]);
     let help =
-        "Times that due wakes waited for the node's budget, for disk space or for a byte quota";
+        "Times that due timers waited for the node's budget, for disk space or for a byte quota";
     let [delayed_by_budget, delayed_by_disk, delayed_by_quota] =
         series("raftkv_wake_delays_total", help, "reason", ["budget", "disk", "quota"]);
     let help = "Failures that left a timer parked, in the shards that this node leads";

@@ -9,14 +9,16 @@ use raft_kv_storage::RowChanges;
 
 /// Up to this net growth, any wake runs.
 const FREE_BYTES: i64 = 64 << 10;
-/// Up to this one, a wake may lengthen rows by `STEP_BYTES_PER_ROW`, as a change of an item's state does.
+/// Up to this net growth, a wake may lengthen each row by `STEP_BYTES_PER_ROW`, for example to change an
+/// item's state.
 const STEP_BYTES: i64 = 1 << 20;
 const STEP_BYTES_PER_ROW: i64 = 512;
-/// At this one, which is above the writes of any single wake, no trial is believed.
+/// At this net growth even a wake whose dry run adds nothing has to wait. No single wake writes this much,
+/// so earlier dry runs must have been wrong.
 const DISTRUSTED_BYTES: i64 = 128 << 20;
 /// On a full disk, a wake that frees nothing counts as adding data if it writes this much.
 const REWRITTEN_BYTES: i64 = 4 << 10;
-/// A module's records of the timers that fail or wait.
+/// The most that a module may store about its failing and waiting timers.
 const RECORD_BYTES: i64 = 16 << 20;
 /// On a full disk each pause forgives this much, because `kv` and `etcd` add rows before they free any.
 const BYTES_PER_PAUSE: i64 = 4 << 10;
@@ -116,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plugin_that_would_discard_its_work_is_told_of_no_failure() {
+    fn no_failure_is_reported_to_a_plugin_that_would_discard_its_work() {
         let mut shortage = Shortage::default();
         assert!(!shortage.admit_notice(&changes(-100, 20, 1), false));
         assert!(shortage.admit_notice(&changes(0, 80, 0), false));
@@ -131,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn records_that_come_and_go_leave_the_account_unchanged() {
+    fn adding_and_removing_timer_records_counts_as_no_growth() {
         let mut shortage = Shortage::default();
         for _ in 0..=RECORD_BYTES / 500 {
             assert!(shortage.admit_notice(&changes(500, 500, 0), true));

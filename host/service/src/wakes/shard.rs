@@ -121,7 +121,7 @@ impl ShardWaker {
         self.warn(
             shard,
             &format!(
-                "cannot read the wake times, so no timer fires while this node leads: {error}"
+                "cannot read when timers are due, so no timer fires while this node leads: {error}"
             ),
         );
         sleep(LONG_RETRY).await;
@@ -144,7 +144,7 @@ impl ShardWaker {
         let mut due = times.earliest(self.most_wakes).unwrap_or_default();
         due.retain(|wake| wake.time_ms <= now_ms);
         let Some(&first) = due.first() else { return INTERVAL };
-        // Other leaders have paid for the wakes so far.
+        // Discard the cost of earlier wakes, which other leaders have charged to their budgets.
         times.take_cost();
         let (mut commands, outcomes) = self.propose_due(shard, &due, now_ms).await;
         let mut outcomes = outcomes.unwrap_or_default();
@@ -206,7 +206,7 @@ impl ShardWaker {
     }
 
     /// The wakes of `kv` and `etcd` only expire and compact what is stored, though they may add rows first.
-    /// Those of a fork may do anything.
+    /// The wakes of a fork of these plugins may add any data.
     fn is_over_quota(&self, shard: &Shard) -> bool {
         shard.module().is_none_or(|module| Protocol::named(&module.info().manifest.name).is_none())
             && self.node.routing.as_ref().is_some_and(|routing| {
@@ -217,7 +217,8 @@ impl ShardWaker {
             })
     }
 
-    /// Tries the first wakes. One that would add data gives way to a notice, or else its slot waits.
+    /// Makes a dry run of the first wakes. A wake that would add data is replaced by a notice that tells the
+    /// plugin so. If the notice is not admitted either, the slot waits.
     async fn hold_growing(
         &mut self,
         shard: &Shard,
@@ -239,7 +240,12 @@ impl ShardWaker {
                 notices.push(no_room(&wake, is_named, &format!("it adds data, and {reason}")));
                 counter.inc();
                 shortage.note_pause();
-                self.warn(shard, &format!("its wakes add data and {reason}: those timers are slowed until there is room"));
+                self.warn(
+                    shard,
+                    &format!(
+                        "its timers add data and {reason}: those timers are slowed until there is room"
+                    ),
+                );
             }
         }
         for (notice, tried) in self.try_first(shard, notices, now_ms).await {
@@ -301,7 +307,7 @@ impl ShardWaker {
                     let error = ServiceError::from(failure).to_string();
                     self.warn(
                         shard,
-                        &format!("a wake failed in slot {slot}, and is retried: {error:?}"),
+                        &format!("a timer or a gradual step failed in slot {slot}, and is retried: {error:?}"),
                     );
                 }
                 CommandOutcome::Rejected(_) => continue,

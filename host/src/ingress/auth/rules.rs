@@ -56,7 +56,8 @@ pub(super) struct Sources {
     pub(super) is_required: bool,
     /// A setting of the node relies on users, so it checks them even if the cluster ceases to require that.
     pub(super) insists: bool,
-    /// Other machines reach the node, and it asks for no client certificate. It insists too.
+    /// Other machines reach the node, and it asks for no client certificate. Such a node also
+    /// keeps checking users if the cluster ceases to require that.
     pub(super) is_exposed: bool,
 }
 
@@ -117,7 +118,8 @@ impl Rules {
         let Some(UsersInForce { users, now_ms, .. }) = cluster else { return (rules, roles) };
         for (name, user) in users.iter() {
             let caller = caller_of(name);
-            // Kept in spite of a doubt, so that open streams end with a retryable error.
+            // Keep the roles even if the copy of the users may be outdated, so that open streams end with a
+            // retryable error.
             roles.insert(caller, user.roles());
             if doubt.is_some() {
                 continue;
@@ -171,7 +173,7 @@ impl Rules {
         }
         if entry.is_none() && self.may_lack_tokens {
             return self.unavailable(
-                "does not know this credential, and has not reached the leader of meta since its \
+                "does not know this credential, and has not reached the meta group's leader since its \
                  start: check the credential, or try another node",
             );
         }

@@ -181,7 +181,7 @@ impl Inspection {
         if records.iter().any(|record| record.group == META_GROUP) {
             let meta = meta.ok_or_else(|| "it is missing".to_owned());
             if let Err(reason) = meta.and_then(|meta| MetaState::decode(&meta)) {
-                let message = format!("the state of the cluster's own group is damaged: {reason}");
+                let message = format!("the state of the meta group is damaged: {reason}");
                 self.damage("record", message, REPLACE);
             }
         }
@@ -243,7 +243,7 @@ impl Inspection {
             Err(error) => self.damage("state", format!("{name}: {error}"), REPLACE),
         }
         if let Ok(Some(fence)) = storage.fence(record.group, record.local.replica) {
-            self.warn("record", format!("{name} is out of service: {}", fence.reason), REBUILD);
+            self.warn("record", format!("{name} is quarantined: {}", fence.reason), REBUILD);
         }
         match storage.apply_state(record.group) {
             Err(error) => self.damage("record", format!("{name}: {error}"), REPLACE),

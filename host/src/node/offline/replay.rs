@@ -147,7 +147,7 @@ impl Replay<'_> {
         }
         if let Some(fence) = self.machine.storage().fence(record.group, record.local.replica)? {
             replica.has_diverged = fence.differed_at.is_some();
-            replica.doubt = Some(format!("it was taken out of service: {}", fence.reason));
+            replica.doubt = Some(format!("it was quarantined: {}", fence.reason));
         }
         self.replicas.insert(record.group, replica);
         Ok(())

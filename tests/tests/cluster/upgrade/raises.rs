@@ -39,9 +39,9 @@ async fn one_node_holds_the_level_and_without_its_hold_the_level_rises_under_loa
     cluster.node_mut(2).add_env(HOLD, "5");
     cluster.launch_all();
     cluster.wait_until_ready();
-    wait_for_reason(cluster.node(0), "feature level 5 of 6, held\n  the level is held on node3:");
+    wait_for_reason(cluster.node(0), "feature level 5 of 6, held\n  a level hold is set on node3:");
     let status = cli::run(&cluster.node(1).endpoint(), ["status"]).text();
-    assert!(status.contains("the level is held on node3"), "{status}");
+    assert!(status.contains("a level hold is set on node3"), "{status}");
     greet(cluster.node(0), 5, 5).await.expect("the older release is talked to");
     let mut load = strict_load(&cluster).await;
 
@@ -77,7 +77,7 @@ fn the_level_waits_for_the_settling_time_and_for_a_stored_hold_until_it_is_raise
     node.kill();
     node.add_env(SETTLE, "0s");
     node.restart();
-    wait_for_reason(&node, "the level is held on node1");
+    wait_for_reason(&node, "a level hold is set on node1");
     assert_eq!(format_of(&node), 13);
     assert_eq!(cluster_command(&node, "raise-level").text(), "feature level 6\n");
 

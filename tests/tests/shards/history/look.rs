@@ -236,5 +236,5 @@ fn without_history_a_prefix_is_deleted_with_a_warning() {
     run(&node, "put price 25", 0);
     let deleted = output(&node, "delete --prefix p");
     assert_eq!(deleted.text(), "keys deleted: 1\n");
-    assert!(deleted.stderr.contains("no moment of history is marked"), "{deleted:?}");
+    assert!(deleted.stderr.contains("history has kept no moment"), "{deleted:?}");
 }

@@ -30,6 +30,6 @@ fn a_prefix_is_deleted_only_with_the_role_for_all_of_it_and_history_stays_closed
     assert_eq!(run(&clerk, "delete --prefix shop/ --dry-run", 0).text(), "shop/a1\nshop/b1\n");
 
     let deleted = run(&clerk, "delete --prefix shop/a", 0);
-    assert!(deleted.stderr.contains("no moment of history is marked"), "{deleted:?}");
+    assert!(deleted.stderr.contains("history has kept no moment"), "{deleted:?}");
     assert_eq!(run(&clerk, "scan shop/", 0).text(), "shop/b1\t2\n");
 }

@@ -31,7 +31,8 @@ pub(super) async fn restore(
     options: &Options,
 ) -> Result<Summary> {
     if restore.users || restore.only_users {
-        let message = "a followed copy has no users: restore them from a backup of all keyspaces";
+        let message =
+            "a continuous backup has no users: restore them from a backup of all keyspaces";
         return Err(Failure::BadUsage(message.to_owned()));
     }
     let name = remote.keyspace.clone().unwrap_or_else(|| copy.keyspace().to_owned());

@@ -30,8 +30,8 @@ pub(super) async fn restore(
         }
         None => {
             let message = "a restore from history needs --replace to put this keyspace back, or \
-                           --keyspace COPY with --from-keyspace NAME for a copy; for a series of \
-                           backups, name its folder";
+                           --keyspace COPY with --from-keyspace NAME for a copy; to restore a \
+                           backup, name its folder";
             return Err(Failure::BadUsage(message.to_owned()));
         }
     };

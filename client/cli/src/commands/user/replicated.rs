@@ -86,7 +86,8 @@ async fn warn_of_unknown_keyspaces(remote: &Remote, printer: &Printer, rights: &
 async fn list_users(printer: &mut Printer, users: &Users) -> Result {
     let list = users.list().await?;
     if list.may_be_stale {
-        printer.warn("this is one node's copy, which may lack changes: meta did not answer");
+        printer
+            .warn("this is one node's copy, which may lack changes: the meta group did not answer");
     }
     if list.users.is_empty() {
         printer.warn("the cluster has no replicated users; --auth-file lists those of a file");

@@ -165,7 +165,7 @@ impl BackupFront {
         };
         let shard = route.name.to_string();
         if 2 * answered < nodes.len() && routing.leader_of(&route).is_none() {
-            let reason = "this node is cut off from those that may have its snapshot".to_owned();
+            let reason = "this node cannot reach the nodes that may have its snapshot".to_owned();
             return Err(ServiceError::ShardUnavailable { shard, reason });
         }
         let message = format!(
@@ -175,7 +175,8 @@ impl BackupFront {
         Err(ServiceError::Conflict { message })
     }
 
-    /// Nothing tells any more whether etcd's users guarded a keyspace that was deleted.
+    /// Refuses a caller without a user who reads a deleted `etcd` keyspace: the node can no longer tell
+    /// whether etcd's users guarded it.
     fn check_stranger_after_deletion(&self, reader: &ShardReader) -> Result<(), ServiceError> {
         let is_deleted = self.routing.table().keyspace(reader.shard().keyspace.id).is_err();
         let is_etcd = reader.plugin_label().is_some_and(|label| label.name == ETCD_PLUGIN);
@@ -265,7 +266,7 @@ struct Attempt {
     routing: Arc<Routing>,
     /// Whether the cluster's level has marks.
     has_history: bool,
-    /// Those that have answered every step.
+    /// The nodes that have answered every step.
     nodes: Nodes,
     keyspaces: BTreeMap<u64, Arc<KeyspaceRoute>>,
     order: CutOrder,
@@ -341,7 +342,7 @@ impl Attempt {
         self.check_all(shards, noted, "is in no node's history")?;
         self.order.shards = shards.values().cloned().collect();
         let stored = noted_in(&self.step(Step::Keep).await);
-        self.check_all(shards, &stored, "has no node that could store its mark")?;
+        self.check_all(shards, &stored, "has no node that could keep the moment")?;
         self.response.moment_unix_ms = self.order.unix_ms;
         Ok(())
     }

@@ -13,7 +13,7 @@ use crate::{
 raft_kv_proto::cluster_views!(views);
 
 views! {
-    /// A failed replica. It is rebuilt from the others if they work.
+    /// A quarantined replica. It is rebuilt from the others if they work.
     #[derive(Clone, Debug)]
     pub struct FailedReplica as FailedReplica {
         /// Its node.

@@ -112,7 +112,7 @@ impl HistoryFront {
             }
         }
         let Some(note) = mark.filter(|_| count_slots(&shards) == slots) else {
-            return Err(unavailable("the nodes that have the new mark do not answer".to_owned()));
+            return Err(unavailable("the nodes that have the new moment do not answer".to_owned()));
         };
         let feature_level = self.meta.level().number();
         let with_level = |shard| message!(v1::ShardPosition { feature_level, ..shard });

@@ -20,9 +20,8 @@ pub(super) fn warnings(copy: &MetaState, keyspace: KeyspaceId) -> Vec<String> {
             ),
             false => ("is not as it was", "the next completed activation ends this warning"),
         };
-        (!shards.is_empty()).then(|| {
-            format!("after an undo or a rollback, {shards} {subject}: {details}; {advice}")
-        })
+        (!shards.is_empty())
+            .then(|| format!("after a rollback, {shards} {subject}: {details}; {advice}"))
     };
     copy.leftovers_of(keyspace)
         .into_iter()

@@ -34,7 +34,7 @@ use crate::{CallOptions, KeyspaceId, KeyspaceRoute, ShardRoute};
 
 /// Notes are dropped if their cut is neither confirmed nor released within this time.
 const NOTES_KEPT_FOR: Duration = Duration::from_secs(30);
-/// A replica that marks alone looks this often for a time between two of its writes.
+/// The number of attempts that a replica makes to take a mark between two writes, without a cut.
 const LOOKS: u32 = 100;
 const LOOK_EVERY: Duration = Duration::from_micros(200);
 
@@ -59,7 +59,7 @@ struct Draft {
     mark: HistoryMark,
     plugins: BTreeSet<PluginId>,
     shards: Vec<CutShard>,
-    /// Those shards in full, if the mark is a follower's.
+    /// The full positions of the noted shards, if the mark is for `backup follow`.
     followed: Option<Vec<ShardPosition>>,
 }
 
@@ -84,7 +84,8 @@ impl Cuts {
     pub(super) fn place_for(&self, report: &mut CutReport) -> Option<JournalPlace> {
         let refuse = |lack: &HistoryLack| {
             report.mark_refusal = lack.to_string();
-            // Callers go on without a mark after a lasting refusal, so a purge or a full disk is none.
+            // After a lasting refusal, callers go on without a mark. A purge or a full disk passes, so
+            // only disabled history counts as lasting.
             report.is_refusal_lasting = *lack == HistoryLack::Off;
         };
         self.machine.storage().history().place().inspect_err(refuse).ok()
@@ -168,7 +169,7 @@ impl Cuts {
     fn between_writes(&self, group: GroupId) -> Result<(ShardReader, JournalPlace), String> {
         let status = self.raft.status(group);
         if status.is_none_or(|status| status.halted.is_some() || status.suspended.is_some()) {
-            return Err("its replica here is out of service".to_owned());
+            return Err("its replica here is quarantined".to_owned());
         }
         for _ in 0..LOOKS {
             let reader = self.machine.pinned_readers(&[group]).pop();

@@ -81,7 +81,9 @@ impl Past {
         let readers = machine.past_readers(scratch, is_noted, label_of)?;
         match digest_of(readers.iter()) == mark.digest {
             true => Ok(readers),
-            false => Err(StorageError::History("the rebuilt state is not the marked one".into())),
+            false => Err(StorageError::History(
+                "the rebuilt state differs from the moment's state".into(),
+            )),
         }
     }
 }

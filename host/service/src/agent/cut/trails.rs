@@ -114,7 +114,9 @@ impl Cuts {
     /// A page of the changes in slots that [`Cuts::report_trail`] has named.
     pub(super) fn report_changes(&self, order: &PastOrder) -> Result<PastReport, StorageError> {
         let [Some(from), Some(to)] = self.trails.find(order) else {
-            return Err(StorageError::History("the follower's mark is no longer kept".to_owned()));
+            return Err(StorageError::History(
+                "the continuous backup's last moment is no longer kept".to_owned(),
+            ));
         };
         let (mut changes, mut block, mut bytes) = (Vec::new(), Vec::new(), 0);
         let mut send = |change: SlotChange<'_>| {

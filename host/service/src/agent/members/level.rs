@@ -90,7 +90,7 @@ impl Answers {
             let youngest = self.reports().max_by_key(|(_, report)| report.settles_in_ms);
             if !holders.is_empty() {
                 let holders = holders.join(", ");
-                waiting_for.push(format!("the level is held on {holders}: {RAISE}"));
+                waiting_for.push(format!("a level hold is set on {holders}: {RAISE}"));
             } else if let Some((node, report)) = youngest.filter(|(_, r)| r.settles_in_ms > 0) {
                 let seconds = report.settles_in_ms.div_ceil(1000);
                 waiting_for.push(format!("node {node} has to run for another {seconds} s"));
@@ -178,7 +178,10 @@ impl LevelKeeper {
                  older release; {RAISE}"
             ),
             None if answers.reports().next().is_some() => return Ok(answers.view(level)),
-            None => format!("no node has stored the hold: {}", answers.obstacles(level).join("; ")),
+            None => format!(
+                "no node has stored the level hold: {}",
+                answers.obstacles(level).join("; ")
+            ),
         };
         Err(ServiceError::Conflict { message })
     }

@@ -77,7 +77,7 @@ impl Reconciler {
         let mut news: Vec<&ShardRecord> =
             replicas.iter().map(|shard| shard.record()).filter(|record| is_news(record)).collect();
         walk.note_pending_if(!news.is_empty());
-        // A halted replica's slots may belong to a group rebuilt from it that is not known yet.
+        // A quarantined replica's slots may belong to a group rebuilt from it that is not known yet.
         news.retain(|record| !self.raft.is_halted(record.group));
         // A split's child may have no leader yet, so the parent's leader reports it.
         if !news.iter().any(|record| self.raft.leads_settled(record.group)) {
@@ -86,7 +86,7 @@ impl Reconciler {
         raft_kv_common::failpoint::hit("announce").await;
         let records = news.iter().map(|record| record.shard.encode().into()).collect();
         if let Err(error) = self.meta_client.tell_meta(Change::Observe(Observe { records })).await {
-            tracing::debug!("cannot tell the cluster's own group of a change: {error}");
+            tracing::debug!("cannot tell the meta group of a change: {error}");
             sleep(PAUSE).await;
         }
     }
@@ -117,7 +117,7 @@ impl Reconciler {
         for shard in replicas {
             let record = shard.record();
             let (group, replica) = (record.group, record.local.replica);
-            // The only other replica that counts is the one that may still absorb this one.
+            // If this replica is frozen for a merge, the merge's target may still need it.
             let target = match record.phase {
                 Phase::Frozen(frozen) => self.machine.shard(frozen.target),
                 _ => None,

@@ -44,7 +44,7 @@ impl Founder {
             return Ok(());
         }
         if shard.rebuilt_from.is_some_and(|old| !self.raft.is_halted(old)) {
-            return Err(refused("its source replica is still in service".to_owned()));
+            return Err(refused("its source replica is not quarantined yet".to_owned()));
         }
         // Several voters have to begin with the same state.
         let time_ms = match shard.membership.voters.len() {

@@ -95,7 +95,9 @@ impl TableKeeper {
     /// so it runs on a blocking thread.
     async fn store_copy(&self, copy: &MetaState, logs_failure: bool) -> Result<(), String> {
         if self.meta.may_predate_users() {
-            return Err(format!("it has lost {COPY_FILE}, and has not reached meta since"));
+            return Err(format!(
+                "it has lost {COPY_FILE}, and has not reached the meta group since"
+            ));
         }
         let (path, bytes) = (self.info.data_folder.join(COPY_FILE), copy.encode());
         let name = path.display().to_string();
