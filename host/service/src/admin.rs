@@ -42,7 +42,7 @@ pub use history::{ChangeStream, HistoryFront, OpenMoment};
 pub(super) use inspection::NodeLog;
 pub use inspection::{
     ClusterActivity, Inspection, MAX_LOG_LINES, NodeActivity, OperationActivity, PluginActivity,
-    PluginLog, PluginLogLine, ReplicaActivity,
+    PluginLog, PluginLogLine, ReplicaActivity, TransferActivity,
 };
 pub use join::{JoinFront, JoinProof, NewJoinToken};
 pub use keyspace::KeyspaceFront;

@@ -84,7 +84,7 @@ impl NodeAgent {
             &Trials::new(layers, &leaderships),
             &zones,
             &cuts,
-            &Inspector::new(layers),
+            &Inspector::new(layers, &leaderships),
             &history,
             &locks,
             &OutboxSearch::new(layers),

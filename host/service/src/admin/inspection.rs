@@ -15,6 +15,7 @@ use crate::{
 
 pub use activity::{
     ClusterActivity, NodeActivity, OperationActivity, PluginActivity, ReplicaActivity,
+    TransferActivity,
 };
 pub(crate) use plugin_log::NodeLog;
 pub use plugin_log::{MAX_LOG_LINES, PluginLog, PluginLogLine};

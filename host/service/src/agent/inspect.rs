@@ -3,10 +3,13 @@
 mod history;
 mod locks;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use prost::Message;
 use raft_kv_proto::v1::PluginLogOrder;
 
+use super::Leaderships;
 use crate::{
     NodeActivity, OperationActivity, PluginActivity, PluginKeeper, ReplicaActivity,
     admin::NodeLog,
@@ -24,6 +27,7 @@ part! {
     /// Reads this node's counters and log lines.
     pub(crate) struct Inspector {
         uses raft, network, machine, metrics, info, routing, admission;
+        takes leaderships: Arc<Leaderships>;
     }
 }
 
@@ -58,6 +62,7 @@ impl Inspector {
             replicas: replicas.by_ref().take(MAX_SHARDS).collect(),
             truncated: load.next().is_some() || replicas.next().is_some(),
             plugins: PluginKeeper::plugin_figures(&self.machine).into_iter().map(plugin).collect(),
+            transfers: self.leaderships.recent_transfers(),
         };
         activity.encode_to_vec().into()
     }

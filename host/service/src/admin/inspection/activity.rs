@@ -52,6 +52,26 @@ pub struct NodeActivity {
     /// The versions of plugins that have run here.
     #[prost(message, repeated, tag = "9")]
     pub plugins: Vec<PluginActivity>,
+    /// The last 20 leader transfers from this node, the oldest first.
+    #[prost(message, repeated, tag = "10")]
+    pub transfers: Vec<TransferActivity>,
+}
+
+/// A leader transfer that an operator, the balancer or an operation on a plugin has ordered.
+#[derive(prost::Message, Serialize, ToSchema)]
+pub struct TransferActivity {
+    /// The shard's name.
+    #[prost(string, tag = "1")]
+    pub shard_id: String,
+    /// The shard's Raft group. A later shard can have the same name, but not the same group.
+    #[prost(uint64, tag = "2")]
+    pub group: u64,
+    /// The node that took over.
+    #[prost(string, tag = "3")]
+    pub to: String,
+    /// Milliseconds since the transfer.
+    #[prost(uint64, tag = "4")]
+    pub age_ms: u64,
 }
 
 /// The durations of one kind of operation.

@@ -3,8 +3,12 @@
 
 mod stop;
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
+};
 
+use parking_lot::Mutex;
 use raft_kv_controller::{Leader, NextMove, next_step};
 use raft_kv_proto::v1::MoveOrder;
 use raft_kv_storage::node_number;
@@ -14,12 +18,22 @@ use raft_lite::{
 };
 use tokio::{sync::oneshot, time::sleep};
 
-use crate::{part::part, routing::ShardRoute};
+use crate::{TransferActivity, part::part, routing::ShardRoute};
 
 /// Polling interval during a leader transfer.
 const PAUSE: Duration = Duration::from_millis(20);
 /// Timeout for a leader transfer.
 const TAKE_OVER_WITHIN: Duration = Duration::from_secs(5);
+/// The number of leader transfers that a node remembers.
+const KEPT_TRANSFERS: usize = 20;
+
+/// A finished leader transfer from this node.
+struct Transfer {
+    shard: String,
+    group: GroupId,
+    to: String,
+    at: Instant,
+}
 
 /// The state of a move after a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +47,7 @@ part! {
     /// Moves the replicas and the leaderships of the groups that this node leads.
     pub struct Leaderships {
         uses raft, network, machine, info, routing;
+        owns transfers: Mutex<VecDeque<Transfer>>;
     }
 }
 
@@ -91,8 +106,29 @@ impl Leaderships {
                 return Err(RequestError::Refused(format!("node {node} is out of reach")));
             }
             self.hand_over(route, replica).await?;
+            self.note_transfer(route, node);
         }
         Ok(replica)
+    }
+
+    fn note_transfer(&self, route: &ShardRoute, node: &str) {
+        let mut transfers = self.transfers.lock();
+        if transfers.len() == KEPT_TRANSFERS {
+            transfers.pop_front();
+        }
+        let (shard, to) = (route.name.to_string(), node.to_owned());
+        transfers.push_back(Transfer { shard, group: route.group, to, at: Instant::now() });
+    }
+
+    /// The last leader transfers from this node, the oldest first.
+    pub(in crate::agent) fn recent_transfers(&self) -> Vec<TransferActivity> {
+        let shown = |transfer: &Transfer| TransferActivity {
+            shard_id: transfer.shard.clone(),
+            group: transfer.group.0,
+            to: transfer.to.clone(),
+            age_ms: transfer.at.elapsed().as_millis() as u64,
+        };
+        self.transfers.lock().iter().map(shown).collect()
     }
 
     /// Waits until another voter leads.
