@@ -215,7 +215,11 @@ impl<'a> Merging<'a> {
             _ => {}
         }
         if let Some(reason) = why_no_merge(&from.record, &into.record) {
-            return undone(reason);
+            // The merge passed this check when it began, and the other shard may switch next.
+            return undone(format!(
+                "an activation or a rollback switched a shard while the merge waited, so begin \
+                 the merge again after that operation; at the time of the check, {reason}"
+            ));
         }
         self.at.check_child_known(&from.record)?;
         self.at.check_child_known(&into.record)?;
