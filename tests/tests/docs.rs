@@ -203,6 +203,33 @@ fn the_reference_of_metrics_is_current() {
     assert_current("docs/metrics.md", "metrics", &reference::metrics());
 }
 
+/// The README's table rounds its ratios, so they are compared with the row that has the same rate.
+#[test]
+fn the_figures_of_the_readme_are_in_the_benchmarks() {
+    let benchmarks = fs::read_to_string(workspace().join("docs/benchmarks.md")).unwrap();
+    let readme = Page::read("README.md");
+    let mut ratios = 0;
+    for (number, line) in &readme.prose {
+        let rate = line.trim_end_matches('|').rsplit('|').next().unwrap().trim().replace(',', "");
+        let rows = benchmarks.lines().filter(|row| row.contains(&format!(" {rate} |")));
+        let cells = rows.flat_map(|row| row.split('|'));
+        let measured: Vec<f64> = cells.filter_map(|cell| cell.trim().parse().ok()).collect();
+        let place = readme.place(*number);
+        assert!(rate.parse::<u64>().is_err() || !measured.is_empty(), "{place}: no rate {rate}");
+        let words: Vec<&str> = line.split([' ', ',']).collect();
+        for phrase in words.windows(3).filter(|phrase| phrase[1] == "×") {
+            let decimals = phrase[0].split_once('.').map_or(0, |(_, digits)| digits.len());
+            let half_a_digit = 0.501 / 10_f64.powi(decimals.try_into().unwrap());
+            let ratio: f64 = phrase[0].parse().unwrap();
+            let is_rounded = measured.iter().any(|figure| (figure - ratio).abs() <= half_a_digit);
+            let quoted = format!(" {} ", phrase.join(" "));
+            assert!(is_rounded || benchmarks.contains(&quoted), "{place}:{quoted}is not measured");
+            ratios += 1;
+        }
+    }
+    assert!(ratios > 0, "the README's ratios were not found");
+}
+
 /// The place, the command and the test's cell of each row of the list of features.
 fn features() -> Vec<[String; 3]> {
     let page = Page::read("docs/FEATURES.md");
