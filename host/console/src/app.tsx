@@ -4,11 +4,11 @@ import { useEffect, useErrorBoundary, useRef, useState } from "preact/hooks";
 import { hasCode, token } from "./api/http";
 import type { Whoami } from "./api/types";
 import { useCell } from "./lib/cell";
-import { clock } from "./lib/format";
+import { refresh } from "./lib/hooks";
 import { type Route, link, route } from "./lib/route";
 import { verdict } from "./model/health";
-import { type View, keepMonitoring, monitor, refresh } from "./model/monitor";
-import { identify, session, signOut } from "./model/session";
+import { type View, keepMonitoring, monitor } from "./model/monitor";
+import { followRoles, identify, session, signOut } from "./model/session";
 import { HistoryPage } from "./pages/keyspaces/history";
 import { KeyspacePage } from "./pages/keyspaces/keyspace";
 import { Keyspaces } from "./pages/keyspaces/list";
@@ -21,10 +21,10 @@ import { Shards } from "./pages/shards/list";
 import { ShardPage } from "./pages/shards/shard";
 import { SignIn } from "./pages/sign-in";
 import { Users } from "./pages/users";
-import { DialogHost, LateFailure } from "./ui/dialog";
-import { Badge, Button, Empty, Failure, Loading, NeedsRole, Notice, Page } from "./ui/parts";
+import { DialogHost } from "./ui/dialog";
+import { Outcomes } from "./ui/outcome";
+import { Badge, Button, Empty, Failure, Loading, NeedsRole, Page } from "./ui/parts";
 import { ProblemText } from "./ui/problem";
-import { Text } from "./ui/text";
 
 /** The title of each section, and the path of its icon. */
 const SECTIONS = new Map<string, [string, string]>([
@@ -37,6 +37,8 @@ const SECTIONS = new Map<string, [string, string]>([
 ]);
 /** A name goes into the paths of requests, where `.` and `..` would lead elsewhere. */
 const NAME = /^(?!\.+$)[\w.-]*$/;
+/** The parameters that open one item of a list. */
+const ITEMS = ["key", "run", "queue"];
 const THEMES = ["system", "light", "dark"];
 const THEME = "raftkv-theme";
 
@@ -74,12 +76,16 @@ function Frame({ me, theme, switchTheme }: { me: Whoami; theme: string; switchTh
     return () => stop.abort();
   }, [me.monitor]);
   useEffect(() => {
+    const stop = new AbortController();
+    if (me.user) void followRoles(stop.signal);
+    return () => stop.abort();
+  }, [me.user]);
+  const place = JSON.stringify([at.segments, ITEMS.map((item) => at.query.get(item))]);
+  useEffect(() => {
     scrollTo(0, 0);
     if (document.activeElement === document.body && name) main.current?.focus({ preventScroll: true });
-  }, [section, name]);
-  const health = error
-    ? ({ tone: "bad", word: hasCode(error, "not_ready") ? "Not ready" : "No contact" } as const)
-    : view && verdict(view.problems, view.cluster);
+  }, [place, name]);
+  const health = (view ?? error) && verdict({ view, error });
   const outage = !error && section !== "overview" && view?.problems.find(({ tone }) => tone === "bad");
   return (
     <div class="frame">
@@ -113,14 +119,14 @@ function Frame({ me, theme, switchTheme }: { me: Whoami; theme: string; switchTh
           </span>
         </footer>
       </aside>
-      <main ref={main} tabIndex={-1} class={error && "stale"}>
+      <main ref={main} tabIndex={-1}>
+        <Outcomes />
         {error && <LostContact error={error} view={view} />}
         {outage && (
           <section class="notice bad" aria-label="Outage">
             <ProblemText of={outage} />
           </section>
         )}
-        <LateFailure />
         <Content key={`${section}/${name}`} section={section} at={at} me={me} view={view} isLoading={!view && !error} />
       </main>
       <DialogHost />
@@ -129,23 +135,19 @@ function Frame({ me, theme, switchTheme }: { me: Whoami; theme: string; switchTh
 }
 
 function LostContact({ error, view }: { error: Error; view?: View }) {
-  if (!view) return <Failure error={error} retry={refresh} />;
-  const others = view.cluster.nodes.filter((node) => node.state === "up" && node.address !== location.host);
+  const others = view?.cluster.nodes.filter((node) => node.state === "up" && node.address !== location.host) ?? [];
   return (
-    <Notice tone="bad">
-      <span>
-        <strong>These figures are from {clock(view.at)}:</strong> <Text of={error.message} />. The page keeps trying.
-        {/* A node refuses requests that another origin makes, so a link would not work. */}
-        {hasCode(error, "unreachable") && others.length > 0 && (
-          <small>
-            To use another node, paste its address into the address bar:{" "}
-            {others.slice(0, 3).map(({ address }) => (
-              <code class="whole">{`${location.protocol}//${address}/console/`}</code>
-            ))}
-          </small>
-        )}
-      </span>
-    </Notice>
+    <Failure error={error} retry={refresh} outdatedAt={view?.at}>
+      {/* A node refuses requests that another origin makes, so a link would not work. */}
+      {hasCode(error, "unreachable") && others.length > 0 && (
+        <small>
+          The page keeps trying. To use another node, paste its address into the address bar:{" "}
+          {others.slice(0, 3).map(({ address }) => (
+            <code class="whole">{`${location.protocol}//${address}/console/`}</code>
+          ))}
+        </small>
+      )}
+    </Failure>
   );
 }
 
@@ -171,12 +173,7 @@ function Content({ section, at, me, view, isLoading }: ContentProps) {
     return name ? <KeyspacePage name={name} at={at} view={view} /> : <Keyspaces me={me} view={view} />;
   if (!view) return <Page title={title}>{!me.monitor && <NeedsRole role="monitor" what="This page" />}</Page>;
   if (section === "nodes" && name) return <NodePage name={name} view={view} />;
-  if (section === "shards")
-    return name ? (
-      <ShardPage name={name} view={view} />
-    ) : (
-      <Shards key={at.query.toString()} view={view} query={at.query} />
-    );
+  if (section === "shards") return name ? <ShardPage name={name} view={view} /> : <Shards view={view} />;
   if (section === "plugins") return name ? <KeyspacePlugin keyspace={name} view={view} /> : <Plugins view={view} />;
   return section === "operations" ? <Operations view={view} /> : <Overview view={view} />;
 }

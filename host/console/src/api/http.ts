@@ -33,6 +33,14 @@ export const hasCode = (error: unknown, ...codes: string[]): boolean =>
 export const isOutage = (error: unknown): boolean =>
   hasCode(error, "unreachable", "not_leader") || (error instanceof ApiError && [502, 503, 504].includes(error.status));
 
+/** The user may not read it, or it does not exist. */
+export const isRefused = (error: unknown): boolean =>
+  error instanceof ApiError && [401, 403, 404].includes(error.status);
+
+/** Whether the plugin could not parse the request. */
+export const isUnknownRequest = (error: unknown): boolean =>
+  error instanceof ApiError && error.pluginCode === 1_000_001;
+
 /** The latest refusal of the token. */
 export const refusal = new Cell<ApiError | null>(null);
 

@@ -65,6 +65,8 @@ export interface Zone {
 
 export interface Shard {
   shard_id: string;
+  /** A later shard can have the same name, but not the same group. */
+  group: number;
   keyspace: string;
   slots: SlotRange[];
   leader: string | null;
@@ -170,6 +172,8 @@ export interface NodeActivity {
   replicas: Record<string, ReplicaActivity>;
   truncated: boolean;
   plugins: { name: string; version: string; commands: Record<string, number>; fuel: number }[];
+  /** A node of an earlier release reports none. */
+  transfers?: { shard_id: string; group: number; to: string; age_ms: number }[];
 }
 
 export interface ReplicaActivity {

@@ -18,9 +18,13 @@ export interface Watcher {
   failed(error: Error): void;
 }
 
-/** Resumes after failures, and rests while the tab is hidden. */
-export async function watch(target: string, watcher: Watcher, signal: AbortSignal): Promise<void> {
-  const position = { token: "" };
+/** The place after the last event that a watch has delivered. Its token is empty before the watch begins. */
+export interface Position {
+  token: string;
+}
+
+/** Begins at `position`, and moves it on. It resumes after failures, and rests while the tab is hidden. */
+export async function watch(target: string, position: Position, watcher: Watcher, signal: AbortSignal): Promise<void> {
   while (await whenVisible(signal)) {
     const attempt = new AbortController();
     const rest = untilHidden(AbortSignal.any([signal, attempt.signal]));
@@ -28,7 +32,7 @@ export async function watch(target: string, watcher: Watcher, signal: AbortSigna
       await read(target, position, watcher, rest);
     } catch (error) {
       if (rest.aborted) continue;
-      if (hasCode(error, "compacted")) {
+      if (position.token && hasCode(error, "compacted", "invalid_argument")) {
         position.token = "";
         watcher.gap();
         continue;
@@ -42,7 +46,7 @@ export async function watch(target: string, watcher: Watcher, signal: AbortSigna
   }
 }
 
-async function read(target: string, position: { token: string }, watcher: Watcher, signal: AbortSignal) {
+async function read(target: string, position: Position, watcher: Watcher, signal: AbortSignal) {
   const silence = new AbortController();
   const headers = { "last-event-id": position.token };
   const response = await request(target, { headers, signal: AbortSignal.any([signal, silence.signal]), timeoutMs: 0 });
@@ -59,6 +63,7 @@ async function read(target: string, position: { token: string }, watcher: Watche
     const piece = await reader.read().catch(() => undefined);
     clearTimeout(timer);
     if (!piece || piece.done) throw new ApiError("unreachable", "the connection to the node has ended");
+    signal.throwIfAborted();
     parser.feed(piece.value);
   }
 }

@@ -25,8 +25,8 @@ export const clock = known((unixMs) => time.format(unixMs));
 /** The time of day, or the date if that is not today. */
 export const moment = known((unixMs) => {
   const day = new Date(unixMs);
-  // A run can sleep beyond the range of dates.
-  if (Number.isNaN(day.getTime())) return DASH;
+  // A run can sleep, and a key can live, beyond the range of dates.
+  if (!(day.getFullYear() <= 9999)) return "after the year 9999";
   return (day.toDateString() === new Date().toDateString() ? time : date).format(day);
 });
 
@@ -50,6 +50,9 @@ export const duration = known((ms) => {
 export const plural = (number: number, noun: string): string => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
 
 export const versionOf = ({ name, version }: Omit<PluginName, "sha256">): string => `${name} ${version}`;
+
+/** A summary shows only this much of a message, which may go on with a backtrace. */
+export const firstLine = (text: string): string => text.trim().split(/\r?\n/, 1)[0]!;
 
 export const slotCount = (ranges: SlotRange[]): number => sum(ranges.map(({ start, end }) => end - start));
 

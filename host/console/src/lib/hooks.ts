@@ -1,21 +1,40 @@
-/** The states of a request: under way, failed or done. */
+/** The states of a request: under way, failed, done or out of date. */
 
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { isOutage } from "../api/http";
+import { isOutage, isRefused } from "../api/http";
+import { Cell, useCell } from "./cell";
 import { repeat } from "./time";
 
 const RETRY_MS = 5000;
 
+/** Counts the calls of `refresh`. */
+export const changes = new Cell(0);
+
+/** The page has made a change, or learned of one. The cluster and all of `useListing` are read again. */
+export const refresh = (): void => changes.set(changes.value + 1);
+
 export interface Loaded<T> {
-  /** The last answer stays when a later request fails. */
+  /** The last answer stays when a later request fails, unless the node refuses that request. */
   data?: T;
+  /** When `data` was read. */
+  at?: number;
   error?: Error;
   reload: () => void;
 }
 
-/** Loads anew when `key` changes, every `everyMs` if that is given, and until an outage ends. */
-export function useLoad<T>(key: string, load: (signal: AbortSignal) => Promise<T>, everyMs?: number): Loaded<T> {
-  const [state, setState] = useState<{ key: string; data?: T; error?: Error }>({ key });
+interface Repetition {
+  everyMs?: number;
+  /** It loads again when this changes, and keeps the last answer meanwhile. */
+  version?: string;
+}
+
+/** Loads anew when `key` changes, and until an outage ends. */
+export function useLoad<T>(
+  key: string,
+  load: (signal: AbortSignal) => Promise<T>,
+  { everyMs, version }: Repetition = {},
+): Loaded<T> {
+  const [state, setState] = useState<{ key: string; data?: T; at?: number; error?: Error }>({ key });
   const [round, setRound] = useState(0);
   const latestRef = useRef(load);
   useLayoutEffect(() => {
@@ -24,16 +43,28 @@ export function useLoad<T>(key: string, load: (signal: AbortSignal) => Promise<T
   useEffect(() => {
     const stop = new AbortController();
     void repeat(async () => {
-      const outcome = await latestRef.current(stop.signal).then(
-        (data) => ({ data }),
-        (error: Error) => ({ error }),
-      );
-      if (!stop.signal.aborted) setState((old) => ({ key, data: old.key === key ? old.data : undefined, ...outcome }));
-      return everyMs ?? ("error" in outcome && isOutage(outcome.error) ? RETRY_MS : null);
+      try {
+        const data = await latestRef.current(stop.signal);
+        if (!stop.signal.aborted) setState({ key, data, at: Date.now() });
+        return everyMs ?? null;
+      } catch (error) {
+        if (stop.signal.aborted) return null;
+        setState((old) => ({ ...(old.key === key && !isRefused(error) && old), key, error: error as Error }));
+        return everyMs ?? (isOutage(error) ? RETRY_MS : null);
+      }
     }, stop.signal);
     return () => stop.abort();
-  }, [key, round, everyMs]);
+  }, [key, round, everyMs, version]);
   return { ...(state.key === key && state), reload: () => setRound((old) => old + 1) };
+}
+
+/** Loads a page's data, and again after each `refresh`. A dialog uses `useLoad`, since it acts on what it has shown. */
+export function useListing<T>(
+  key: string,
+  load: (signal: AbortSignal) => Promise<T>,
+  { everyMs, version }: Repetition = {},
+): Loaded<T> {
+  return useLoad(key, load, { everyMs, version: `${useCell(changes)} ${version}` });
 }
 
 export interface Action {

@@ -1,6 +1,6 @@
 /** The page is named in the URL's fragment: `#/shards/shard_0?name=value`. A URL never changes anything. */
 
-import { Cell } from "./cell";
+import { Cell, useCell } from "./cell";
 
 export interface Route {
   segments: string[];
@@ -25,6 +25,21 @@ export function link(segments: string[], query: Record<string, string> = {}): st
 export function withParameter(name: string, value: string): string {
   const { segments, query } = current();
   return link(segments, { ...Object.fromEntries(query), [name]: value });
+}
+
+/** A filter that is kept in the URL, so that Back and a reload return to it. */
+export function useParameter(name: string, initial = ""): [string, (value: string) => void] {
+  const change = (value: string): void => {
+    history.replaceState(null, "", withParameter(name, value));
+    route.set(current());
+  };
+  return [useCell(route).query.get(name) ?? initial, change];
+}
+
+/** The same for a box that is ticked or not. */
+export function useFlag(name: string, initial = false): [boolean, (value: boolean) => void] {
+  const [text, change] = useParameter(name, `${initial}`);
+  return [text !== "false", (value) => change(`${value}`)];
 }
 
 /** Follows a link at once, while the browser's own event would come later. */

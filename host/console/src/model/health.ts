@@ -1,11 +1,12 @@
 /** The reasons why a cluster is not healthy, each with the page that shows more. */
 
+import { hasCode } from "../api/http";
 import type { Cluster, Node, Shard, Zone } from "../api/types";
-import { count, duration, moment, percent, plural, slotCount, some, versionOf } from "../lib/format";
+import { count, duration, firstLine, moment, percent, plural, slotCount, some, versionOf } from "../lib/format";
 import { member } from "../lib/json";
 import { link } from "../lib/route";
 import type { Deployment } from "./deployments";
-import type { Reading } from "./monitor";
+import type { Reading, View } from "./monitor";
 import type { Rates } from "./rates";
 import { cannotServe } from "./shards";
 
@@ -34,6 +35,7 @@ export function problemsOf(reading: Reading, rates: Rates | undefined, deploymen
   const problems = [
     ...ofShards(reading.cluster),
     ...ofMeta(reading.cluster),
+    ...ofNextLoss(reading.cluster),
     ...reading.cluster.nodes.flatMap((node) => [...ofNode(node, reading, rates)]),
     ...ofKeyspaces(reading, deployments),
     ...ofOutboxes(reading),
@@ -49,7 +51,7 @@ export const lacksReplica = (shard: Shard, cluster: Cluster): boolean =>
 function* ofShards(cluster: Cluster): Generator<Problem> {
   const { shards } = cluster;
   const about = (found: Shard[]): string =>
-    found.length === 1 ? link(["shards", found[0]!.shard_id]) : link(["shards"], { unwell: "" });
+    found.length === 1 ? link(["shards", found[0]!.shard_id]) : link(["shards"], { unwell: "true" });
   const lost = shards.filter(cannotServe);
   if (lost[0]) {
     yield {
@@ -83,8 +85,30 @@ function* ofMeta({ nodes }: Cluster): Generator<Problem> {
   yield { tone: "bad", title: "The cluster's majority is lost", detail, link: link(["nodes", down[0]]) };
 }
 
-/** The groups that would not survive a zone's loss, in words; empty if all would. */
-export const atRisk = ({ meta_at_risk: meta, shards_at_risk: shards }: Zone): string =>
+/** The groups that have lost a voter, and need all others for their majority. */
+function* ofNextLoss({ nodes, shards }: Cluster): Generator<Problem> {
+  const down = nodes.filter((node) => node.state === "down").map((node) => node.node_id);
+  const hasNoSpare = (voters: string[], quarantined: Shard["failed"] = []): boolean => {
+    const working = voters.filter((node) => !down.includes(node) && !quarantined.some((one) => one.node_id === node));
+    return working.length < voters.length && working.length === Math.floor(voters.length / 2) + 1;
+  };
+  const meta = hasNoSpare(nodes.filter((node) => node.meta).map((node) => node.node_id));
+  const exposed = shards.filter(({ replicas, failed }) => hasNoSpare(replicas, failed)).map((shard) => shard.shard_id);
+  if (!meta && !exposed.length) return;
+  const isAll = meta && exposed.length === shards.length;
+  yield {
+    tone: "warn",
+    title: `The loss of one more node can stop ${isAll ? "the cluster" : atRisk({ meta_at_risk: meta, shards_at_risk: exposed })}`,
+    detail: "Stop no other node.",
+    link: exposed.length ? link(["shards"], { unwell: "true" }) : link(["nodes", down[0]!]),
+  };
+}
+
+/** The groups that would not survive a loss, in words; empty if all would. */
+export const atRisk = ({
+  meta_at_risk: meta,
+  shards_at_risk: shards,
+}: Pick<Zone, "meta_at_risk" | "shards_at_risk">): string =>
   [meta && "the meta group", shards.length && plural(shards.length, "shard")].filter(Boolean).join(" and ");
 
 function* ofZones({ zones = [], nodes, balancer }: Cluster): Generator<Problem> {
@@ -123,7 +147,7 @@ export function* ofNode(node: Node, { activity, cluster }: Reading, rates?: Rate
   if (node.state === "down") {
     const causes = faults.map(({ message, advice }) => `${message}. ${advice}`).join(" ");
     const detail = causes || `Start it, or check the network to ${node.address}.`;
-    yield problem("is down", `It holds ${plural(node.replicas, "replica")}. ${detail}`);
+    yield problem("is down", `It has ${plural(node.replicas, "replica")}. ${detail}`);
     return;
   }
   for (const { kind, message, advice } of faults)
@@ -146,7 +170,7 @@ function* ofKeyspaces({ at, keyspaces }: Reading, deployments: Deployment[]): Ge
     yield {
       tone: isFailing ? "warn" : "plain",
       title: `${versionOf(plugin)} ${isFailing ? "fails" : "failed"} in ${keyspace}`,
-      detail: `Last at ${moment(lastFaultAt)}.${firstFault ? ` Its first fault: ${firstFault}` : ""}`,
+      detail: `Last at ${moment(lastFaultAt)}.${firstFault ? ` Its first fault: ${firstLine(firstFault)}` : ""}`,
       link: link(["plugins", keyspace]),
     };
   }
@@ -202,8 +226,14 @@ function* ofOperations(rates: Rates | undefined, deployments: Deployment[]): Gen
   yield { tone: "warn", title: `${percent(share)} of the latest operations failed`, detail, link: link(["shards"]) };
 }
 
-export function verdict(problems: Problem[], { shards }: Cluster): { tone: "good" | "warn" | "bad"; word: string } {
-  const tone = problems[0]?.tone;
-  if (tone === "bad") return { tone, word: shards.every(cannotServe) ? "Unavailable" : "Partly unavailable" };
+/** `error` is that of the latest reading. An earlier view then says nothing about the present. */
+export function verdict({ view, error }: { view?: View; error?: Error }): {
+  tone: "good" | "warn" | "bad";
+  word: string;
+} {
+  if (error || !view) return { tone: "bad", word: hasCode(error, "not_ready") ? "Not ready" : "No contact" };
+  const tone = view.problems[0]?.tone;
+  if (tone === "bad")
+    return { tone, word: view.cluster.shards.every(cannotServe) ? "Unavailable" : "Partly unavailable" };
   return tone === "warn" ? { tone, word: "Degraded" } : { tone: "good", word: "Healthy" };
 }

@@ -1,8 +1,9 @@
 /** Polls the cluster, and keeps the history of the cluster's and the shards' charts. */
 
-import { hasCode, json } from "../api/http";
+import { ApiError, hasCode, json } from "../api/http";
 import type { Activity, Backlog, Cluster, Keyspace, Plugin } from "../api/types";
 import { Cell } from "../lib/cell";
+import { changes } from "../lib/hooks";
 import { pause, repeat } from "../lib/time";
 import { type Deployment, deployments } from "./deployments";
 import { type Problem, problemsOf } from "./health";
@@ -67,11 +68,7 @@ export interface View extends Reading {
 export const monitor = new Cell<{ view?: View; error?: Error }>({});
 
 let wake = new AbortController();
-
-/** Reads again soon, as after a change. */
-export function refresh(): void {
-  wake.abort();
-}
+changes.subscribe(() => wake.abort());
 
 let lastInput = performance.now();
 for (const input of ["pointermove", "keydown"]) addEventListener(input, () => (lastInput = performance.now()));
@@ -89,8 +86,9 @@ export async function keepMonitoring(signal: AbortSignal): Promise<void> {
     wake = new AbortController();
     const last = monitor.value.view;
     let interval = INTERVAL_MS;
+    const overdue = warnIfOverdue(last);
     try {
-      const view = viewOf(await read(last), last, history);
+      const view = viewOf(await read(last).finally(() => clearTimeout(overdue)), last, history);
       if (signal.aborted) return null;
       history = view.history;
       monitor.set({ view });
@@ -105,6 +103,13 @@ export async function keepMonitoring(signal: AbortSignal): Promise<void> {
     await pause(interval - SHORTEST_SPAN_MS, wake.signal);
     return 0;
   }, signal);
+}
+
+/** An old view, as after the tab was hidden, must not pass for the present while the node is slow to answer. */
+function warnIfOverdue(view?: View): number | undefined {
+  if (!view || monitor.value.error || Date.now() - view.at < LONGEST_SPAN_MS) return undefined;
+  const error = new ApiError("unreachable", `the node at ${location.host} has not answered yet`);
+  return setTimeout(() => monitor.set({ view, error }), SHORTEST_SPAN_MS);
 }
 
 async function read(last?: Reading): Promise<Reading> {

@@ -1,9 +1,17 @@
-/** Who the user is. The node checks every request: roles here only decide what is offered. */
+/**
+ * Who the user is. The node checks every request: roles here only decide what is offered.
+ *
+ * Invariant: a loaded page serves one sign-in. The next one reloads the page, so no data, draft or request outlasts it.
+ */
 
 import { hasCode, json, refusal, token } from "../api/http";
 import type { Whoami } from "../api/types";
 import { Cell } from "../lib/cell";
+import { refresh } from "../lib/hooks";
 import { member } from "../lib/json";
+import { pause, repeat } from "../lib/time";
+
+const ROLES_MS = 5000;
 
 export type Session =
   | { state: "unknown" }
@@ -19,12 +27,32 @@ refusal.subscribe((error) => {
   session.set({ state: "signed out", error: hadToken && error ? error : undefined });
 });
 
+let hasSignedIn = false;
+
 export async function identify(): Promise<void> {
+  const sent = token.get();
   try {
-    session.set({ state: "signed in", me: await json<Whoami>("whoami") });
+    const now = await json<Whoami>("whoami");
+    if (sent === token.get()) admit(now);
   } catch (error) {
-    if (!hasCode(error, "unauthenticated")) session.set({ state: "failed", error: error as Error });
+    // An outage ends no session: the pages report it.
+    if (!me() && !hasCode(error, "unauthenticated")) session.set({ state: "failed", error: error as Error });
   }
+}
+
+function admit(now: Whoami): void {
+  const before = me();
+  if (hasSignedIn && before?.user !== now.user) return location.reload();
+  hasSignedIn = true;
+  if (JSON.stringify(before) === JSON.stringify(now)) return;
+  session.set({ state: "signed in", me: now });
+  if (before) refresh();
+}
+
+/** Notices when the user gains or loses a role. */
+export async function followRoles(signal: AbortSignal): Promise<void> {
+  await pause(ROLES_MS, signal);
+  await repeat(() => identify().then(() => ROLES_MS), signal);
 }
 
 export async function signIn(typed: string): Promise<void> {
@@ -56,6 +84,10 @@ export const mayReadHistory = (keyspace: string): boolean =>
 export function prefixes(keyspace: string, role: "read" | "write"): string[] {
   return isAdmin() ? [""] : (member(me()?.keyspaces, keyspace)?.[role] ?? []);
 }
+
+/** Why a button for a plugin's command is disabled, if it is. */
+export const unlessWriter = (keyspace: string): string | undefined =>
+  prefixes(keyspace, "write").includes("") ? undefined : "Requires the role write on all keys";
 
 /** Why a button is disabled, if it is. */
 export const unlessAdmin = (keyspace?: string): string | undefined =>

@@ -3,7 +3,7 @@
 import type { Shard } from "../api/types";
 import { size, sum } from "../lib/format";
 
-/** A merge freezes a shard for a moment, and requests wait for it. */
+/** A merge freezes a shard briefly, and requests wait for it. */
 export const cannotServe = ({ state, operation }: Shard): boolean =>
   state === "no_leader" || (state === "frozen" && !operation);
 

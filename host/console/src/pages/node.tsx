@@ -70,7 +70,7 @@ async function readHistory(node: string, signal: AbortSignal) {
 }
 
 function Figures({ node }: { node: Node }) {
-  const history = useLoad(node.node_id, (signal) => readHistory(node.node_id, signal), INTERVAL_MS);
+  const history = useLoad(node.node_id, (signal) => readHistory(node.node_id, signal), { everyMs: INTERVAL_MS });
   const current = history.error ? undefined : history.data;
   const last = current?.samples.at(-1);
   return (

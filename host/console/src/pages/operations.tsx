@@ -5,12 +5,14 @@ import type { Operation } from "../api/types";
 import { duration, moment, plural } from "../lib/format";
 import { link } from "../lib/route";
 import type { View } from "../model/monitor";
+import { type Transfer, transfersOf } from "../model/operations";
 import { unlessAdmin } from "../model/session";
+import { inOwnWords } from "../model/words";
 import { openDialog } from "../ui/dialog";
 import { OperationDialog, Progress, State } from "../ui/operation";
 import { Button, Card, Empty, Page } from "../ui/parts";
 import { type Column, Table } from "../ui/table";
-import { Text } from "../ui/text";
+import { Prose, Text } from "../ui/text";
 
 export function Operations({ view }: { view: View }) {
   return (
@@ -21,7 +23,25 @@ export function Operations({ view }: { view: View }) {
       <Card title="Running and recent">
         <OperationTable operations={view.cluster.operations} />
       </Card>
+      <Transfers of={transfersOf(view)} />
     </Page>
+  );
+}
+
+const TRANSFER_COLUMNS: Column<Transfer>[] = [
+  { title: "Time", cell: ({ at }) => moment(at) },
+  { title: "Shard", cell: ({ shard_id }) => shard_id },
+  { title: "From", cell: ({ from }) => from },
+  { title: "To", kind: "wide", cell: ({ to }) => to },
+];
+
+export function Transfers({ of }: { of: Transfer[] }) {
+  if (!of.length) return null;
+  const about = <span class="muted">The balancer's are included. A node keeps its last 20 until it restarts.</span>;
+  return (
+    <Card title="Leader transfers" actions={about}>
+      <Table rows={of} columns={TRANSFER_COLUMNS} keyOf={(_, place) => place} pageRows={10} />
+    </Card>
   );
 }
 
@@ -46,11 +66,15 @@ const COLUMNS: Column<Operation>[] = [
       <>
         <Text of={description} />
         <small class="muted">
-          <Text
-            of={[state === "running" && `step: ${step}`, breaks && plural(breaks.length, "breaking change"), message]
+          <Prose
+            of={[
+              state === "running" && `step: ${step}`,
+              breaks && plural(breaks.length, "breaking change"),
+              inOwnWords(message),
+            ]
               .filter(Boolean)
               .join(" · ")}
-            limit={200}
+            limit={300}
           />
         </small>
       </>

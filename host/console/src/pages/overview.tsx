@@ -1,11 +1,12 @@
 /** Whether all is well, and why not. */
 
 import type { Node, Zone } from "../api/types";
+import { useCell } from "../lib/cell";
 import { DASH, amount, clock, count, duration, millis, percent, plural, size, some, sum } from "../lib/format";
 import { member } from "../lib/json";
 import { link } from "../lib/route";
 import { FAILURE_SHARE, atRisk, verdict } from "../model/health";
-import type { Point, View } from "../model/monitor";
+import { type Point, type View, monitor } from "../model/monitor";
 import { cannotServe } from "../model/shards";
 import { COLOURS, Chart, RED, type Series } from "../ui/chart";
 import { Badge, Card, Empty, Meter, Page, Stat } from "../ui/parts";
@@ -94,14 +95,21 @@ export function Overview({ view }: { view: View }) {
   );
 }
 
-function Health({ view: { problems, cluster } }: { view: View }) {
-  const { tone, word } = verdict(problems, cluster);
+function Health({ view }: { view: View }) {
+  const { error } = useCell(monitor);
+  const { tone, word } = verdict({ view, error });
+  const { problems, cluster } = view;
   const running = cluster.operations.filter((operation) => operation.state === "running").length;
   return (
     <section class={`health ${tone}`} aria-label="Health">
       <header>
         <h2 aria-live="polite">{word}</h2>
         {tone === "good" && <span>All nodes are up, and all shards serve.</span>}
+        {error && (
+          <span>
+            At {clock(view.at)} the cluster was {verdict({ view }).word.toLowerCase()}.
+          </span>
+        )}
         {running > 0 && <a href={link(["operations"])}>{plural(running, "operation")} under way</a>}
       </header>
       {problems.length > 0 && (
@@ -179,7 +187,7 @@ function Busiest({ view }: { view: View }) {
         columns={shardColumns(view)}
         keyOf={(shard) => shard.shard_id}
         empty={
-          <Empty title="No requests at the moment">
+          <Empty title="No requests right now">
             Write a key under <a href={link(["keyspaces"])}>Keyspaces</a>, or run{" "}
             <code>raft-kv-client put KEY VALUE</code>.
           </Empty>

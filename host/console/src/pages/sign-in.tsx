@@ -3,7 +3,7 @@ import { useAction } from "../lib/hooks";
 import { signIn } from "../model/session";
 import { Form, Labelled } from "../ui/form";
 import { Button, Notice } from "../ui/parts";
-import { Text } from "../ui/text";
+import { Prose } from "../ui/text";
 
 export function SignIn({ error }: { error?: Error }) {
   const [typed, setTyped] = useState("");
@@ -36,7 +36,7 @@ export function SignIn({ error }: { error?: Error }) {
         {error && (
           <Notice tone="bad">
             <span>
-              <strong>The token was refused:</strong> <Text of={error.message} />
+              <strong>The token was refused:</strong> <Prose of={error.message} />
             </span>
           </Notice>
         )}

@@ -2,7 +2,7 @@
 
 import { json } from "../api/http";
 import { duration, moment } from "../lib/format";
-import { useLoad } from "../lib/hooks";
+import { useListing } from "../lib/hooks";
 import { isAdmin } from "../model/session";
 import { Await, Badge, Card, Empty, NeedsRole, Notice, Page } from "../ui/parts";
 import { type Column, Table } from "../ui/table";
@@ -70,14 +70,14 @@ const COLUMNS: Column<User>[] = [
 
 export function Users() {
   return (
-    <Page title="Users" about="The users that the cluster replicates. Those in the nodes' files are not listed.">
+    <Page title="Users" about="The users that the cluster replicates. Users in the nodes' files are not listed.">
       {isAdmin() ? <List /> : <NeedsRole role="admin" what="This page" />}
     </Page>
   );
 }
 
 function List() {
-  const list = useLoad("users", (signal) => json<UserList>("admin/user", { signal }), RELOAD_MS);
+  const list = useListing("users", (signal) => json<UserList>("admin/user", { signal }), { everyMs: RELOAD_MS });
   const empty = (
     <Empty title="No replicated users">
       Add one with <code>raft-kv-client user add</code>, or those of a file with <code>user import</code>.

@@ -3,9 +3,10 @@
 import type { ComponentChildren, VNode } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { Cell, useCell } from "../lib/cell";
-import type { Action } from "../lib/hooks";
+import { type Action, refresh } from "../lib/hooks";
 import { route } from "../lib/route";
 import { Form } from "./form";
+import { reportFailure, reportSuccess } from "./outcome";
 import { Button, Failure, Notice, type Parent } from "./parts";
 
 const content = new Cell<VNode | null>(null);
@@ -15,31 +16,15 @@ const closeDialog = (): void => content.set(null);
 route.subscribe(closeDialog);
 
 /** The dialog that shows the caller. A request can end after it was closed, and when another one is open. */
-export function useDialog(): { isOpen: () => boolean; close: () => void } {
+export function useDialog() {
   const own = useRef(content.value);
   const isOpen = (): boolean => content.value === own.current;
-  return { isOpen, close: () => void (isOpen() && closeDialog()) };
-}
-
-const lateFailure = new Cell<{ title: ComponentChildren; error: Error } | null>(null);
-
-/** The failure of a request whose dialog was closed. */
-export function LateFailure() {
-  const late = useCell(lateFailure);
-  if (!late) return null;
-  return (
-    <div class="stack tight">
-      <Notice tone="warn">
-        <span>
-          A request failed after its dialog was closed: <strong>{late.title}</strong>
-        </span>
-        <Button kind="small" onClick={() => lateFailure.set(null)}>
-          Dismiss
-        </Button>
-      </Notice>
-      <Failure error={late.error} isWrite />
-    </div>
-  );
+  /** Closes the dialog, and tells on the page what its request has done. */
+  const finish = (outcome: ComponentChildren): void => {
+    reportSuccess(outcome);
+    if (isOpen()) closeDialog();
+  };
+  return { isOpen, finish };
 }
 
 export function DialogHost() {
@@ -65,6 +50,8 @@ interface Props extends Parent {
     work: () => unknown;
     isDestructive?: boolean;
     refusal?: string;
+    /** What a long request waits for. */
+    waiting?: string;
     /** Enter in a field does nothing, and a button that changes to this loses the focus. */
     ignoresEnter?: boolean;
   };
@@ -85,8 +72,11 @@ export function Dialog({ title, action, submit, extra, back, hasEdits, children 
       try {
         await work();
       } catch (error) {
-        if (!dialog.isOpen()) lateFailure.set({ title, error: error as Error });
+        if (!dialog.isOpen()) reportFailure(title, error as Error);
         throw error;
+      } finally {
+        // A request that fails may have taken effect, or have met another's change.
+        refresh();
       }
     });
   useLayoutEffect(() => {
@@ -112,7 +102,7 @@ export function Dialog({ title, action, submit, extra, back, hasEdits, children 
         <h2 id="dialog-title">{title}</h2>
         {children}
         <Failure error={action?.error} isWrite />
-        {action?.isBusy && <p class="muted">It continues if you close this.</p>}
+        {action?.isBusy && <p class="muted">{submit?.waiting} It continues if you close this.</p>}
         {isAsking && hasEdits && (
           <Notice tone="warn">
             <span>Discard your changes?</span>

@@ -5,12 +5,12 @@ import { useEffect, useState } from "preact/hooks";
 import { json, path } from "../api/http";
 import type { Operation } from "../api/types";
 import { duration, some } from "../lib/format";
-import { useAction } from "../lib/hooks";
+import { refresh, useAction } from "../lib/hooks";
 import { repeat } from "../lib/time";
-import { refresh } from "../model/monitor";
+import { inOwnWords } from "../model/words";
 import { Dialog } from "./dialog";
 import { Badge, Failure, Notice, type Parent } from "./parts";
-import { Block, Text } from "./text";
+import { Block, Prose, Text } from "./text";
 
 const SWITCH = {
   spread: "Bring the module to every node of the shards",
@@ -88,7 +88,7 @@ export function Steps({ of }: { of: Operation }) {
           {text}
           {place === speaking && of.message && (
             <small class="muted">
-              <Text of={of.message} />
+              <Prose of={inOwnWords(of.message)} />
             </small>
           )}
         </li>
@@ -99,6 +99,7 @@ export function Steps({ of }: { of: Operation }) {
 
 export function Progress({ of, children }: Parent & { of: Operation }) {
   const [operation, setOperation] = useState(of);
+  const [readAt, setReadAt] = useState(Date.now);
   const [error, setError] = useState<Error>();
   useEffect(() => {
     const stop = new AbortController();
@@ -106,6 +107,7 @@ export function Progress({ of, children }: Parent & { of: Operation }) {
       try {
         const now = await json<Operation>(path`admin/operation/${of.id}?timeout=1s`, { signal: stop.signal });
         setOperation(now);
+        setReadAt(Date.now());
         setError(undefined);
         if (now.state === "running") return 100;
         refresh();
@@ -115,7 +117,6 @@ export function Progress({ of, children }: Parent & { of: Operation }) {
         return 2000;
       }
     };
-    refresh();
     if (of.state === "running") void repeat(follow, stop.signal);
     return () => stop.abort();
   }, [of]);
@@ -127,6 +128,7 @@ export function Progress({ of, children }: Parent & { of: Operation }) {
         </>
       }
     >
+      <Failure error={error} outdatedAt={readAt} />
       <Steps of={operation} />
       {operation.partly_undone && isSwitch(operation) && (
         <Notice tone="bad">
@@ -136,7 +138,6 @@ export function Progress({ of, children }: Parent & { of: Operation }) {
       )}
       {operation.breaks && <Breaks of={operation.breaks}>Its checks found these breaking changes.</Breaks>}
       {children}
-      <Failure error={error} />
       {operation.state === "running" && <p class="muted">It continues if you close this.</p>}
     </Dialog>
   );
@@ -148,18 +149,19 @@ interface Props extends Parent {
   begin: () => Promise<Operation>;
   isDestructive?: boolean;
   refusal?: string;
+  waiting?: string;
   /** Shown below the steps. */
   outcome?: ComponentChildren;
 }
 
 /** Asks first. */
-export function OperationDialog({ title, verb, begin, isDestructive, refusal, outcome, children }: Props) {
+export function OperationDialog({ title, verb, begin, isDestructive, refusal, waiting, outcome, children }: Props) {
   const action = useAction();
   const [operation, setOperation] = useState<Operation>();
   if (operation) return <Progress of={operation}>{outcome}</Progress>;
   const work = async (): Promise<void> => setOperation(await begin());
   return (
-    <Dialog title={title} action={action} submit={{ text: verb, work, isDestructive, refusal }}>
+    <Dialog title={title} action={action} submit={{ text: verb, work, isDestructive, refusal, waiting }}>
       {children}
     </Dialog>
   );

@@ -2,9 +2,10 @@
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useId } from "preact/hooks";
-import { ApiError } from "../api/http";
+import { moment } from "../lib/format";
 import type { Loaded } from "../lib/hooks";
-import { Text } from "./text";
+import { adviceOn, messageOf } from "../model/words";
+import { Prose, Text } from "./text";
 
 export type Tone = "good" | "warn" | "bad" | "info" | "plain";
 export interface Parent {
@@ -128,53 +129,66 @@ export function Empty({ title, children }: Parent & { title: string }) {
   );
 }
 
-export function Loading() {
+export function Loading({ children = "Loading…" }: Parent) {
   return (
     <div class="empty muted" role="status">
-      Loading…
+      {children}
     </div>
   );
 }
 
-const ADVICE: Record<string, string> = {
-  unreachable: "Check that the node runs.",
-  not_ready: "The console goes on when the node is ready.",
-  not_leader: "Try again; the overview shows which nodes are missing.",
-  shard_unavailable: "Try again; the overview shows which shards cannot serve.",
-  resource_exhausted: "Try again later.",
-  plugin_error: "The plugin's log may say more.",
-  unknown_keyspace: "Choose one from the list of keyspaces.",
-};
+interface FailureProps extends Parent {
+  error?: Error;
+  retry?: () => void;
+  isWrite?: boolean;
+  /** The time of the older data that follows. The styles then show nothing in that data as well. */
+  outdatedAt?: number;
+}
 
-/** The forms' words for the API's fields, with which an error begins. */
-const inOwnWords = (message: string): string =>
-  message.replace(/^ttl:/, "Time to live:").replace(/^canary_time:/, "Watch it for:");
-
-export function Failure({ error, retry, isWrite }: { error?: Error; retry?: () => void; isWrite?: boolean }) {
+/** Every error is shown by this. */
+export function Failure({ error, retry, isWrite, outdatedAt, children }: FailureProps) {
   if (!error) return null;
-  const known = error instanceof ApiError ? error : undefined;
-  const advice = isWrite && known?.leavesOutcomeOpen ? "The change may have taken effect." : ADVICE[known?.code ?? ""];
+  const advice = adviceOn(error, isWrite);
   return (
-    <Notice tone="bad">
-      <span>
-        <Text of={inOwnWords(error.message)} />
+    <div class={`notice bad ${outdatedAt ? "outdated" : ""}`} role="alert">
+      <span class="message">
+        {outdatedAt && <strong>The data below is from {moment(outdatedAt)}: </strong>}
+        <Prose of={messageOf(error)} />
         {advice && <small>{advice}</small>}
+        {children}
       </span>
       {retry && (
         <Button kind="small" onClick={retry}>
           Try again
         </Button>
       )}
-    </Notice>
+    </div>
   );
 }
 
+interface AwaitProps<T> {
+  on: Loaded<T>;
+  /** The text during a long wait. */
+  waiting?: string;
+  /** For data that is not read again by itself: adds its time, and a button to reload it. */
+  isDated?: boolean;
+  children: (data: T) => ComponentChildren;
+}
+
 /** The error, the wait or the result of a request. */
-export function Await<T>({ on, children }: { on: Loaded<T>; children: (data: T) => ComponentChildren }) {
+export function Await<T>({ on: { data, at, error, reload }, waiting, isDated, children }: AwaitProps<T>) {
   return (
     <>
-      <Failure error={on.error} retry={on.reload} />
-      {on.data !== undefined ? children(on.data) : !on.error && <Loading />}
+      <Failure error={error} retry={reload} outdatedAt={at} />
+      {isDated && at && !error && (
+        <p class="row dated muted">
+          As of {moment(at)}
+          <Button kind="small" onClick={reload}>
+            Reload
+          </Button>
+        </p>
+      )}
+      {data !== undefined ? children(data) : !error && <Loading>{waiting}</Loading>}
     </>
   );
 }
@@ -182,7 +196,7 @@ export function Await<T>({ on, children }: { on: Loaded<T>; children: (data: T) 
 export function NeedsRole({ role, what }: { role: string; what: string }) {
   return (
     <Empty title={`${what} requires the role ${role}`}>
-      An operator can add it with <code>raft-kv-client user grant</code>. Then reload this page.
+      An operator can add it with <code>raft-kv-client user grant</code>.
     </Empty>
   );
 }

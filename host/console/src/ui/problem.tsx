@@ -1,7 +1,7 @@
 /** One reason why the cluster is not healthy. */
 
 import type { Problem } from "../model/health";
-import { Text } from "./text";
+import { Prose, Text } from "./text";
 
 export function ProblemText({ of }: { of: Problem }) {
   return (
@@ -10,7 +10,7 @@ export function ProblemText({ of }: { of: Problem }) {
         <Text of={of.title} />
       </a>
       {of.detail && " – "}
-      <Text of={of.detail} limit={400} />
+      <Prose of={of.detail} limit={400} />
     </span>
   );
 }

@@ -60,9 +60,18 @@ export function Block({ of }: { of: string | Bytes }) {
   );
 }
 
-/** An author's documentation. Of Markdown it shows only `code`. */
-export function Prose({ of }: { of: string }) {
-  const parts = of.slice(0, 4000).split(/`([^`]+)`/);
+/** A message of several lines, such as a failure with its backtrace. */
+export function Lines({ of }: { of: string }) {
+  return (
+    <span class="mono lines">
+      <Text of={of.replaceAll("\r\n", "\n").trimEnd()} limit={BLOCK_CHARACTERS} keepsLines />
+    </span>
+  );
+}
+
+/** An author's documentation, or a node's message. Of Markdown it shows only `code`. */
+export function Prose({ of, limit = 4000 }: { of: string; limit?: number }) {
+  const parts = of.slice(0, limit).split(/`([^`]+)`/);
   return (
     <>
       {parts.map((part, place) =>
@@ -71,9 +80,10 @@ export function Prose({ of }: { of: string }) {
             <Text of={part} />
           </code>
         ) : (
-          <Text of={part} keepsLines />
+          part && <Text of={part} limit={limit} keepsLines />
         ),
       )}
+      {of.length > limit && <span class="muted">…</span>}
     </>
   );
 }

@@ -5,10 +5,10 @@ import { type Call, send } from "../../api/calls";
 import { path } from "../../api/http";
 import { type Bytes, decoded, toBytes, unescaped } from "../../lib/bytes";
 import { millis } from "../../lib/format";
-import { useAction } from "../../lib/hooks";
+import { refresh, useAction } from "../../lib/hooks";
 import { indented } from "../../lib/json";
 import { type Argument, type Description, type Method, bodyOf, fieldsOf, methodsOf } from "../../model/interface";
-import { prefixes } from "../../model/session";
+import { unlessWriter } from "../../model/session";
 import { Check, Form, Input, Select } from "../../ui/form";
 import { Badge, Button, Card, Empty, Failure } from "../../ui/parts";
 import { Block, Prose, Text } from "../../ui/text";
@@ -17,23 +17,18 @@ function useCall(keyspace: string, format: (answer: Bytes) => string | Bytes) {
   const action = useAction();
   const [answer, setAnswer] = useState<{ text: string | Bytes; ms: number }>();
   const [wasCommand, setWasCommand] = useState(false);
-  const run = (make: () => Call, then?: () => void): void =>
+  const run = (make: () => Call): void =>
     action.run(async () => {
       setAnswer(undefined);
       const [call, start] = [make(), performance.now()];
       setWasCommand(call.isCommand);
-      const bytes = await send(keyspace, call);
+      const bytes = await send(keyspace, call).finally(() => call.isCommand && refresh());
       setAnswer({ text: format(bytes), ms: performance.now() - start });
-      then?.();
     });
   const submit = (isCommand: boolean) => {
-    const mayCall = !isCommand || prefixes(keyspace, "write").includes("");
     return (
       <div class="row">
-        <Button
-          kind="primary"
-          refusal={action.isBusy ? "Under way" : mayCall ? undefined : "Requires the role write on all keys"}
-        >
+        <Button kind="primary" refusal={action.isBusy ? "Under way" : isCommand ? unlessWriter(keyspace) : undefined}>
           {isCommand ? "Run command" : "Run query"}
         </Button>
         <span class="muted">{isCommand ? "A command changes data at once." : "A query changes nothing."}</span>
@@ -59,7 +54,6 @@ function useCall(keyspace: string, format: (answer: Bytes) => string | Bytes) {
 interface Props {
   keyspace: string;
   object: string;
-  onChange: () => void;
 }
 
 export function Methods({ description, type, ...props }: Props & { description: Description; type: string }) {
@@ -87,7 +81,11 @@ export function Methods({ description, type, ...props }: Props & { description: 
       actions={choice}
     >
       {method ? (
-        <MethodForm key={method.name} method={method} {...props} />
+        <MethodForm
+          key={[method.name, ...fieldsOf(method.arguments).map(({ name }) => name)].join()}
+          method={method}
+          {...props}
+        />
       ) : (
         <Empty title="This type has no public methods" />
       )}
@@ -97,7 +95,7 @@ export function Methods({ description, type, ...props }: Props & { description: 
 
 const readable = (answer: Bytes): string | Bytes => indented(decoded(answer)) ?? answer;
 
-function MethodForm({ keyspace, object, method, onChange }: Props & { method: Method }) {
+function MethodForm({ keyspace, object, method }: Props & { method: Method }) {
   const initial = ({ name, isRequired, choices, example }: Argument): [string, string] => [
     name,
     isRequired ? (choices[0] ?? example) : "",
@@ -149,7 +147,7 @@ function MethodForm({ keyspace, object, method, onChange }: Props & { method: Me
   };
   return (
     <div class="padded">
-      <Form onSubmit={() => run(call, isCommand ? onChange : undefined)}>
+      <Form onSubmit={() => run(call)}>
         {method.description && (
           <p>
             <Prose of={method.description} />
@@ -184,6 +182,18 @@ export function RawCall({ keyspace, plugin = "" }: { keyspace: string; plugin?: 
   const { run, submit, outcome } = useCall(keyspace, (answer) => answer);
   const bytes = isEscaped ? unescaped : toBytes;
   const call = (): Call => ({ target: isCommand ? "apply/" : "query/", key: bytes(key), body: bytes(body), isCommand });
+  const example = (title: string, request: string, asCommand: boolean) => {
+    const fill = (): void => {
+      setKey(key || "a");
+      setBody(request.replace('"lock": "a"', () => `"lock": ${JSON.stringify(key || "a")}`));
+      setCommand(asCommand);
+    };
+    return (
+      <Button kind="small" onClick={fill}>
+        {title}
+      </Button>
+    );
+  };
   return (
     <Card title="Call the plugin">
       <div class="padded">
@@ -199,19 +209,14 @@ export function RawCall({ keyspace, plugin = "" }: { keyspace: string; plugin?: 
             required
             hint={KEY_HINTS.get(plugin) ?? "The routing key, which selects the slot."}
           />
-          <Input
-            label="Request"
-            rows={4}
-            value={body}
-            onChange={setBody}
-            hint={
-              command && (
-                <>
-                  With the key <code>a</code>, try the command <code>{command}</code> or the query <code>{query}</code>.
-                </>
-              )
-            }
-          />
+          <Input label="Request" rows={4} value={body} onChange={setBody} />
+          {command && (
+            <div class="row">
+              <span class="muted">Fill in an example:</span>
+              {example("A command", command, true)}
+              {example("A query", query!, false)}
+            </div>
+          )}
           <Check label="Use escapes: \xNN is a byte, and \\ a backslash." value={isEscaped} onChange={setEscaped} />
           <Check label="Send it as a command, which may write" value={isCommand} onChange={setCommand} />
           {submit(isCommand)}

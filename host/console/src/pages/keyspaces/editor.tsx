@@ -2,15 +2,15 @@
  * Shows and changes one key.
  *
  * Every write is a compare-and-set on the version that was shown. Bytes that a text area would change or hide are
- * edited as escapes, and a TTL is kept unless it is changed.
+ * edited as escapes, and the key keeps its value and its TTL unless the user changes them, also after a conflict.
  */
 
-import { useRef, useState } from "preact/hooks";
+import { useMemo, useRef, useState } from "preact/hooks";
 import { ApiError, hasCode } from "../../api/http";
 import { type Stored, get, put, remove } from "../../api/keys";
 import { type Bytes, decoded, escaped, plainText, toBytes, unescaped } from "../../lib/bytes";
 import { size } from "../../lib/format";
-import { useAction, useLoad } from "../../lib/hooks";
+import { refresh, useAction, useLoad } from "../../lib/hooks";
 import { indented } from "../../lib/json";
 import { inOneUnit, ttlText } from "../../lib/ttl";
 import { prefixes } from "../../model/session";
@@ -26,11 +26,14 @@ const ESCAPES = "\\xNN is a byte, and \\\\ a backslash.";
 interface Props {
   keyspace: string;
   name: Bytes;
-  onChange: () => void;
 }
 
-export function OpenKey(props: Props) {
-  const stored = useLoad("", (signal) => get(props.keyspace, props.name, signal));
+export function OpenKey({ listedVersion, ...props }: Props & { listedVersion: string }) {
+  const stored = useLoad("", async (signal) => {
+    const found = await get(props.keyspace, props.name, signal);
+    if (found?.version !== listedVersion) refresh();
+    return found;
+  });
   if (stored.data) return <Editor {...props} stored={stored.data} />;
   return (
     <Dialog title="Key">
@@ -43,6 +46,8 @@ export function OpenKey(props: Props) {
 interface Draft {
   text: string;
   isEscaped: boolean;
+  /** Whether the user has typed in it. */
+  isEdited?: boolean;
 }
 
 function draftOf(value: Bytes, wantsEscapes = false): Draft {
@@ -55,16 +60,26 @@ const bytesOf = ({ text, isEscaped }: Draft): Bytes => (isEscaped ? unescaped(te
 const ttlOf = (stored: Stored | null): string =>
   stored?.expiresAt ? ttlText(stored.expiresAt - performance.now()) : "";
 
+const isLong = (stored: Stored | null): boolean => (stored?.value.length ?? 0) > EDITABLE_BYTES;
+
+const firstDraft = (stored: Stored | null): Draft => draftOf(stored && !isLong(stored) ? stored.value : toBytes(""));
+
+/** What another writer has stored meanwhile, and under which key. */
+interface Change {
+  keyText: string;
+  /** Null is a deletion. */
+  stored: Stored | null;
+  mayBeOwn: boolean;
+  hasStoppedDeletion: boolean;
+}
+
 /** With `stored` null it adds a key, and `name` is the beginning of that. */
-export function Editor({ keyspace, name, onChange, stored }: Props & { stored: Stored | null }) {
-  const isLong = (stored?.value.length ?? 0) > EDITABLE_BYTES;
+export function Editor({ keyspace, name, stored }: Props & { stored: Stored | null }) {
   const [keyText, setKeyText] = useState(() => escaped(name));
-  const [draft, setDraft] = useState(() => draftOf(stored && !isLong ? stored.value : toBytes("")));
-  const [first] = useState({ keyText, text: draft.text });
+  const [draft, setDraft] = useState(() => firstDraft(stored));
   const [shownTtl, setShownTtl] = useState(() => ttlOf(stored));
   const [ttl, setTtl] = useState(shownTtl);
-  /** What another writer has stored meanwhile, and under which key. Null is a deletion. */
-  const [conflict, setConflict] = useState<{ keyText: string; stored: Stored | null; mayBeOwn: boolean }>();
+  const [conflict, setConflict] = useState<Change>();
   const [isDeleting, setDeleting] = useState(false);
   const action = useAction();
   const dialog = useDialog();
@@ -72,19 +87,21 @@ export function Editor({ keyspace, name, onChange, stored }: Props & { stored: S
   const isUncertainRef = useRef(false);
   const newer = conflict?.keyText === keyText ? conflict.stored : undefined;
   const base = newer === undefined ? stored : newer;
+  const latest = stored && (base ?? stored);
+  const keepsValue = latest !== null && !draft.isEdited;
   const key = stored ? name : unescaped(keyText);
   const mayWrite = prefixes(keyspace, "write").some((prefix) => !stored || decoded(name).startsWith(prefix));
   const refusal = mayWrite ? undefined : "Requires the role write on this key";
 
   const showConflict = (now: Stored | null): void => {
-    setConflict({ keyText, stored: now, mayBeOwn: isUncertainRef.current });
+    setConflict({ keyText, stored: now, mayBeOwn: isUncertainRef.current, hasStoppedDeletion: isDeleting });
     isUncertainRef.current = false;
     if (stored && now && ttl === shownTtl) {
       const left = ttlOf(now);
       setShownTtl(left);
       setTtl(left);
     }
-    setDeleting(false);
+    if (now && keepsValue) setDraft(firstDraft(now));
   };
   const write = async (change: (version: string) => Promise<void>): Promise<void> => {
     try {
@@ -97,45 +114,59 @@ export function Editor({ keyspace, name, onChange, stored }: Props & { stored: S
       // A key that is gone needs no deletion, whoever has deleted it.
       if (now || !isDeleting) return showConflict(now);
     }
-    onChange();
-    dialog.close();
+    dialog.finish(
+      <>
+        The key{" "}
+        <span class="mono">
+          <Text of={key} limit={100} isKey />
+        </span>{" "}
+        was {isDeleting ? "deleted" : "saved"}.
+      </>,
+    );
   };
   const save = (): Promise<void> => {
-    const kept = stored && ttl === shownTtl ? (base ?? stored).expiresAt : undefined;
+    const kept = latest && ttl === shownTtl ? latest.expiresAt : undefined;
     if (kept && kept <= performance.now()) throw new Error("the key has expired: enter a new time to live, or none");
     const lasting = kept === undefined ? inOneUnit(ttl) : kept ? `${Math.ceil(kept - performance.now())}ms` : "";
-    const value = isLong ? (base ?? stored!).value : bytesOf(draft);
+    const value = keepsValue ? latest.value : bytesOf(draft);
     return write((version) => put(keyspace, key, value, { version, ttl: lasting }));
   };
 
   if (isDeleting) {
     const work = () => write((version) => remove(keyspace, key, version));
+    const isStopped = Boolean(conflict?.hasStoppedDeletion);
     return (
       <Dialog
         key="delete"
         back={() => setDeleting(false)}
         title="Delete this key?"
         action={action}
-        submit={{ text: "Delete", work, isDestructive: true }}
+        submit={{ text: isStopped ? "Delete anyway" : "Delete", work, isDestructive: true, ignoresEnter: isStopped }}
       >
         <p class="mono">
           <Text of={key} isKey />
         </p>
+        {isStopped && <Conflict of={conflict!} />}
         <p>This cannot be undone.</p>
       </Dialog>
     );
   }
-  const extra = stored && (
+  const extra = latest && (
     <>
       <Button refusal={refusal} onClick={() => setDeleting(true)}>
         Delete…
       </Button>
-      <Button onClick={() => download(stored.value)}>Download</Button>
+      <Button onClick={() => download(latest.value)}>Download</Button>
     </>
   );
   const hasConflict = newer !== undefined;
-  const text = !hasConflict ? "Save" : !newer ? "Create again" : isLong ? "Set its time to live" : "Overwrite";
-  const submit = { text, work: save, refusal, isDestructive: hasConflict, ignoresEnter: hasConflict };
+  const verbOnConflict = !newer
+    ? "Create again"
+    : !keepsValue
+      ? "Overwrite"
+      : ttl !== shownTtl && "Set its time to live";
+  const text = (hasConflict && verbOnConflict) || "Save";
+  const submit = { text, work: save, refusal, isDestructive: text !== "Save", ignoresEnter: hasConflict };
   return (
     <Dialog
       title={
@@ -150,16 +181,20 @@ export function Editor({ keyspace, name, onChange, stored }: Props & { stored: S
       action={action}
       submit={submit}
       extra={extra}
-      hasEdits={keyText !== first.keyText || draft.text !== first.text || ttl !== shownTtl}
+      hasEdits={keyText !== escaped(name) || draft.isEdited || ttl !== shownTtl}
     >
-      {stored ? (
+      {latest ? (
         <p class="muted">
-          Version {stored.version} · {size(stored.value.length)}
+          Version {latest.version} · {size(latest.value.length)}
         </p>
       ) : (
         <Input label="Key" value={keyText} onChange={setKeyText} required hint={ESCAPES} />
       )}
-      {isLong ? <LongValue value={stored!.value} /> : <Value draft={draft} onChange={setDraft} readOnly={!mayWrite} />}
+      {keepsValue && isLong(latest) ? (
+        <LongValue value={latest.value} />
+      ) : (
+        <Value stored={latest} draft={draft} onChange={setDraft} readOnly={!mayWrite} />
+      )}
       <Input
         label="Time to live"
         value={ttl}
@@ -168,15 +203,25 @@ export function Editor({ keyspace, name, onChange, stored }: Props & { stored: S
         placeholder="none"
         hint="Such as 30s, 5m, 7d or 1h 30m."
       />
-      {hasConflict && <Conflict newer={newer} mayBeOwn={conflict!.mayBeOwn} isNew={!stored} />}
+      {hasConflict && <Conflict of={conflict!} isNew={!stored} />}
     </Dialog>
   );
 }
 
-function Value({ draft, onChange, readOnly }: { draft: Draft; onChange: (draft: Draft) => void; readOnly: boolean }) {
+interface ValueProps {
+  stored: Stored | null;
+  draft: Draft;
+  onChange: (draft: Draft) => void;
+  readOnly: boolean;
+}
+
+function Value({ stored, draft, onChange, readOnly }: ValueProps) {
   const needsEscapes = draft.isEscaped && plainText(bytesOf(draft)) === null;
   // It does not follow the draft, or the dialog would jump with each keystroke.
-  const [json] = useState(() => !draft.text.includes("\n") && indented(draft.text));
+  const json = useMemo(() => {
+    const { text } = firstDraft(stored);
+    return !text.includes("\n") && indented(text);
+  }, [stored]);
   return (
     <>
       <Input
@@ -184,7 +229,7 @@ function Value({ draft, onChange, readOnly }: { draft: Draft; onChange: (draft: 
         rows={json ? 4 : 9}
         value={draft.text}
         readOnly={readOnly}
-        onChange={(text) => onChange({ ...draft, text })}
+        onChange={(text) => onChange({ ...draft, text, isEdited: true })}
       />
       {json && (
         <details open>
@@ -198,7 +243,7 @@ function Value({ draft, onChange, readOnly }: { draft: Draft; onChange: (draft: 
         <Check
           label={`Use escapes: ${ESCAPES}`}
           value={draft.isEscaped}
-          onChange={(wanted) => onChange(draftOf(bytesOf(draft), wanted))}
+          onChange={(wanted) => onChange({ ...draft, ...draftOf(bytesOf(draft), wanted) })}
         />
       )}
     </>
@@ -216,11 +261,13 @@ function LongValue({ value }: { value: Bytes }) {
   );
 }
 
-function Conflict({ newer, mayBeOwn, isNew }: { newer: Stored | null; mayBeOwn: boolean; isNew: boolean }) {
+function Conflict({ of: { stored: newer, mayBeOwn, hasStoppedDeletion }, isNew }: { of: Change; isNew?: boolean }) {
   return (
     <>
       <Notice tone="warn">
-        {mayBeOwn ? "Your earlier attempt may have done this: " : "Nothing was written: "}
+        {mayBeOwn
+          ? "Your earlier attempt may have done this: "
+          : `Nothing was ${hasStoppedDeletion ? "deleted" : "written"}: `}
         {newer
           ? `the key ${isNew ? "exists already" : `now has version ${newer.version}`}, with the value below.`
           : "the key has been deleted, or has expired."}

@@ -1,16 +1,15 @@
 /** A keyspace with etcd's API: its keys, its leases, and how to connect. Its clients own the data, so nothing is edited. */
 
-import { useState } from "preact/hooks";
 import { type Lease, type Pair, type Range, etcd, fromBase64, leaseName, listKeys } from "../../api/etcd";
 import { forEach } from "../../api/http";
 import { PAGE_ROWS } from "../../api/keys";
 import { decoded } from "../../lib/bytes";
-import { DASH, moment, plural, size } from "../../lib/format";
-import { useLoad } from "../../lib/hooks";
+import { DASH, plural, size } from "../../lib/format";
+import { refresh, useLoad } from "../../lib/hooks";
 import { indented } from "../../lib/json";
 import { ttlText } from "../../lib/ttl";
 import { Dialog, openDialog } from "../../ui/dialog";
-import { Await, Button, Card } from "../../ui/parts";
+import { Await, Card } from "../../ui/parts";
 import { type Column, Table } from "../../ui/table";
 import { Block, KeyText, Text } from "../../ui/text";
 import { Paged } from "./paged";
@@ -35,9 +34,9 @@ export function EtcdKeys({ keyspace }: { keyspace: string }) {
     {
       title: "Key",
       kind: "wide",
-      cell: ({ key }) => (
-        <button type="button" class="link" onClick={() => openDialog(<Value keyspace={keyspace} name={key} />)}>
-          <KeyText of={fromBase64(key)} />
+      cell: (pair) => (
+        <button type="button" class="link" onClick={() => openDialog(<Value keyspace={keyspace} listed={pair} />)}>
+          <KeyText of={fromBase64(pair.key)} />
         </button>
       ),
     },
@@ -53,8 +52,12 @@ export function EtcdKeys({ keyspace }: { keyspace: string }) {
   );
 }
 
-function Value({ keyspace, name }: { keyspace: string; name: string }) {
-  const range = useLoad(name, (signal) => etcd<Range>(keyspace, "kv/range", { key: name }, signal));
+function Value({ keyspace, listed: { key: name, mod_revision } }: { keyspace: string; listed: Pair }) {
+  const range = useLoad(name, async (signal) => {
+    const found = await etcd<Range>(keyspace, "kv/range", { key: name }, signal);
+    if (found.kvs?.[0]?.mod_revision !== mod_revision) refresh();
+    return found;
+  });
   const shown = ({ kvs: [pair] = [] }: Range) => {
     if (!pair) return <p>The key has been deleted, or its lease has ended.</p>;
     const value = fromBase64(pair.value);
@@ -83,7 +86,6 @@ function Value({ keyspace, name }: { keyspace: string; name: string }) {
 const timeLeft = ({ TTL = "0" }: Lease): string => (TTL === "-1" ? "none" : ttlText(1000 * Number(TTL)));
 
 export function Leases({ keyspace }: { keyspace: string }) {
-  const [reloads, setReloads] = useState(0);
   // The API has no pages of leases, and tells the time of each by itself.
   const load = async (cursor: string, signal: AbortSignal) => {
     const { leases = [] } = await etcd<{ leases?: Lease[] }>(keyspace, "lease/leases", {}, signal);
@@ -94,7 +96,7 @@ export function Leases({ keyspace }: { keyspace: string }) {
     const rows = await forEach(ids.slice(0, PAGE_ROWS), (ID) =>
       etcd<Lease>(keyspace, "lease/timetolive", { ID }, signal),
     );
-    const note = `${plural(leases.length, "lease")}, as of ${moment(Date.now())}.`;
+    const note = plural(leases.length, "lease");
     return { rows, note, cursor: ids.length > PAGE_ROWS ? ids[PAGE_ROWS - 1] : null };
   };
   const columns: Column<Lease>[] = [
@@ -103,21 +105,18 @@ export function Leases({ keyspace }: { keyspace: string }) {
     { title: "Time left", cell: timeLeft },
   ];
   return (
-    <Card
-      title="Leases"
-      actions={
-        <Button kind="small" onClick={() => setReloads(reloads + 1)}>
-          Reload
-        </Button>
-      }
-    >
-      <Paged list={`${reloads}`} load={load} columns={columns} noun="leases" />
+    <Card title="Leases">
+      <Paged list="" load={load} columns={columns} noun="leases" />
     </Card>
   );
 }
 
 function LeasedKeys({ keyspace, id }: { keyspace: string; id: string }) {
-  const lease = useLoad(id, (signal) => etcd<Lease>(keyspace, "lease/timetolive", { ID: id, keys: true }, signal));
+  const lease = useLoad(id, async (signal) => {
+    const found = await etcd<Lease>(keyspace, "lease/timetolive", { ID: id, keys: true }, signal);
+    if (found.TTL === "-1") refresh();
+    return found;
+  });
   const column: Column<string> = { title: "Key", kind: "wide", cell: (key) => <KeyText of={fromBase64(key)} /> };
   return (
     <Dialog title={`Lease ${leaseName(id)}`}>

@@ -3,7 +3,7 @@
 import { useState } from "preact/hooks";
 import { type Span, historyOf } from "../../api/history";
 import { DASH, plural, some } from "../../lib/format";
-import { useAction, useLoad } from "../../lib/hooks";
+import { useAction, useListing } from "../../lib/hooks";
 import { instant, parseInstant } from "../../lib/instant";
 import { link } from "../../lib/route";
 import type { View } from "../../model/monitor";
@@ -16,7 +16,7 @@ import { Text } from "../../ui/text";
 import { Preview, versionsIn } from "./preview";
 import { RestoreNotice, isBeingRestored } from "./restored";
 
-/** Each reading gathers the marks of all nodes. */
+/** Each reading gathers the moments of all nodes. */
 const INTERVAL_MS = 30_000;
 const RESTORE = "replace_keyspace";
 const OPERATIONS: Record<string, string> = {
@@ -101,7 +101,7 @@ interface Props {
 }
 
 function Timeline({ keyspace, state, refusal }: Props) {
-  const history = useLoad(`${keyspace} ${state}`, (signal) => historyOf(keyspace, signal), INTERVAL_MS);
+  const history = useListing(`${keyspace} ${state}`, (signal) => historyOf(keyspace, signal), { everyMs: INTERVAL_MS });
   const [time, setTime] = useState("");
   const typed = useAction();
   const preview = (unixMs: number, isBeforeRestore = false): void =>
@@ -121,7 +121,7 @@ function Timeline({ keyspace, state, refusal }: Props) {
   return (
     <Card title="Timeline" actions={form}>
       <Failure error={typed.error} />
-      <Await on={history}>
+      <Await on={history} isDated>
         {({ spans, omitted_spans, missing_nodes }) => (
           <>
             {missing_nodes.length > 0 && (
@@ -131,7 +131,9 @@ function Timeline({ keyspace, state, refusal }: Props) {
               rows={[...entriesOf(spans)].reverse()}
               columns={[...COLUMNS, { title: "Actions", kind: "actions", cell: button }]}
               keyOf={({ from, tone }) => `${from} ${tone}`}
-              empty={<Empty title="No moments">The keyspace is new, history was purged, or the nodes keep none.</Empty>}
+              empty={
+                <Empty title="No moments">The keyspace is new, its history was purged, or the nodes keep none.</Empty>
+              }
             />
             {omitted_spans > 0 && <p class="padded muted">There are earlier moments: type a time to reach them.</p>}
           </>

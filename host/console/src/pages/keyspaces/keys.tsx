@@ -4,7 +4,7 @@ import { useState } from "preact/hooks";
 import { forEach } from "../../api/http";
 import { type Row, expiryOf, scan } from "../../api/keys";
 import { moment, size } from "../../lib/format";
-import { useLoad } from "../../lib/hooks";
+import { useListing, useLoad } from "../../lib/hooks";
 import { prefixes } from "../../model/session";
 import { openDialog } from "../../ui/dialog";
 import { Check } from "../../ui/form";
@@ -19,7 +19,7 @@ export function Keys({ keyspace, mayHaveRateQuota }: { keyspace: string; mayHave
   const [showsExpiries, setShowsExpiries] = useState(!mayHaveRateQuota);
   const prefix = usePrefix(keyspace);
   const { cursor, pager } = useCursors(prefix.search);
-  const page = useLoad(`${prefix.search} ${cursor}`, (signal) => scan(keyspace, prefix.bytes, cursor, signal));
+  const page = useListing(`${prefix.search} ${cursor}`, (signal) => scan(keyspace, prefix.bytes, cursor, signal));
   const listed = (showsExpiries && page.data?.rows) || [];
   const expiries = useLoad(`${prefix.search} ${cursor} ${listed.map(({ version }) => version).join()}`, (signal) =>
     forEach(listed, ({ key }) => expiryOf(keyspace, key, signal)),
@@ -29,12 +29,15 @@ export function Keys({ keyspace, mayHaveRateQuota }: { keyspace: string; mayHave
     const without = expiries.error ? "unknown" : !expiries.data ? "…" : time === null ? "never" : "gone";
     return time ? moment(time) : <span class="muted">{without}</span>;
   };
-  const shared = { keyspace, onChange: page.reload };
   const columns: Column<Row>[] = [
     {
       title: "Key",
-      cell: ({ key }) => (
-        <button type="button" class="link mono" onClick={() => openDialog(<OpenKey {...shared} name={key} />)}>
+      cell: ({ key, version }) => (
+        <button
+          type="button"
+          class="link mono"
+          onClick={() => openDialog(<OpenKey keyspace={keyspace} name={key} listedVersion={version} />)}
+        >
           <KeyText of={key} />
         </button>
       ),
@@ -59,7 +62,7 @@ export function Keys({ keyspace, mayHaveRateQuota }: { keyspace: string; mayHave
       <Button
         kind="primary"
         refusal={prefixes(keyspace, "write").length ? undefined : "Requires the role write"}
-        onClick={() => openDialog(<Editor {...shared} name={prefix.bytes} stored={null} />)}
+        onClick={() => openDialog(<Editor keyspace={keyspace} name={prefix.bytes} stored={null} />)}
       >
         New key…
       </Button>
@@ -76,7 +79,7 @@ export function Keys({ keyspace, mayHaveRateQuota }: { keyspace: string; mayHave
   );
   return (
     <Card title="Keys" actions={actions}>
-      <Await on={page}>
+      <Await on={page} isDated>
         {({ rows, cursor: next }) => (
           <>
             <Table rows={rows} columns={columns} keyOf={(_, place) => place} empty={empty(next)} />

@@ -59,9 +59,10 @@ export function KeyspacePage({ name, at, view }: { name: string; at: Route; view
     </>
   );
   const outage = view && known && outageOf(view.cluster.shards.filter(({ keyspace }) => keyspace === name));
-  const contents = useLoad(`${name} ${known?.plugin.sha256} ${known?.state}`, (signal) =>
-    contentsOf(name, known?.plugin.name, signal),
-  );
+  // An activation changes the contents, but must not close an open tab and its events.
+  const contents = useLoad(`${name} ${known?.id}`, (signal) => contentsOf(name, known?.plugin.name, signal), {
+    version: `${known?.plugin.sha256} ${known?.state} ${prefixes(name, "read").join()}`,
+  });
   const history = <a href={link(["keyspaces", name, "history"])}>History</a>;
   return (
     <Page title={name} above={["Keyspaces", link(["keyspaces"])]} about={about} actions={history}>

@@ -15,7 +15,7 @@ import { Input, Select, optionsOf } from "../../ui/form";
 import { OperationDialog } from "../../ui/operation";
 import { Badge, Button, Card, Meter, NeedsRole, Page } from "../../ui/parts";
 import { type Column, Table } from "../../ui/table";
-import { Text } from "../../ui/text";
+import { Prose, Text } from "../../ui/text";
 import { isBeingRestored } from "./restored";
 
 const ABOUT = "Each keyspace has its own keys, shards and plugin.";
@@ -65,7 +65,7 @@ export function Keyspaces({ me, view }: { me: Whoami; view?: View }) {
     { title: "Slots", kind: "number", cell: ({ slots }) => count(slots) },
   ];
   if (view.keyspaces.some(({ warnings }) => warnings))
-    columns.push({ title: "Warnings", kind: "wide", cell: ({ warnings = [] }) => <Text of={warnings.join("; ")} /> });
+    columns.push({ title: "Warnings", kind: "wide", cell: ({ warnings = [] }) => <Prose of={warnings.join("; ")} /> });
   const create = (
     <Button kind="primary" refusal={unlessAdmin()} onClick={() => openDialog(<Create view={view} />)}>
       New keyspace…

@@ -24,14 +24,12 @@ const COLUMNS: Column<Held>[] = [
 
 export function Locks({ keyspace, slots }: { keyspace: string; slots: Slots }) {
   const prefix = usePrefix(keyspace);
-  const load = async (cursor: string, signal: AbortSignal) => {
-    const page = await listSlots(slots, cursor, async (key, from) => {
+  const load = (cursor: string, signal: AbortSignal) =>
+    listSlots(slots, cursor, async (key, from) => {
       const request = { op: "held", after: from, limit: PAGE_ROWS };
       const { held, after } = await query<{ held: Held[]; after: unknown }>(keyspace, key, request, signal);
       return { rows: held.filter(({ lock }) => lock.startsWith(decoded(prefix.bytes))), after };
     });
-    return { ...page, note: `As of ${moment(Date.now())}.` };
-  };
   return (
     <Card title="Held locks" actions={prefix.form}>
       <Paged list={prefix.search} load={load} columns={COLUMNS} sortedBy="Lock" noun="held locks" />

@@ -4,7 +4,7 @@ import { useState } from "preact/hooks";
 import { ApiError, json, path, text } from "../../api/http";
 import { PAGE_ROWS, keyHeader, rangeHeaders } from "../../api/keys";
 import { toBytes } from "../../lib/bytes";
-import { useLoad } from "../../lib/hooks";
+import { useListing, useLoad } from "../../lib/hooks";
 import { member, parseExact } from "../../lib/json";
 import { withParameter } from "../../lib/route";
 import type { Description } from "../../model/interface";
@@ -46,23 +46,16 @@ interface Props {
 }
 
 export function Objects({ keyspace, type, description, chosen }: Props) {
-  const [changes, setChanges] = useState(0);
   const title = type || description.info.title;
   const about = (description.tags?.find(({ name }) => name === type) ?? description.info).description;
   return (
     <div class="master">
-      <List keyspace={keyspace} type={type} chosen={chosen} changes={changes} />
-      <div class="stack" key={chosen}>
+      <List keyspace={keyspace} type={type} chosen={chosen} />
+      <div class={`stack ${chosen ? "chosen" : ""}`} key={chosen}>
         {chosen ? (
           <>
-            <Methods
-              keyspace={keyspace}
-              type={type}
-              object={chosen}
-              description={description}
-              onChange={() => setChanges((old) => old + 1)}
-            />
-            <ObjectState keyspace={keyspace} type={title} object={chosen} changes={changes} />
+            <Methods keyspace={keyspace} type={type} object={chosen} description={description} />
+            <ObjectState keyspace={keyspace} type={title} object={chosen} />
             {isAdminOf(keyspace) && <Log keyspace={keyspace} object={{ type, key: chosen }} />}
           </>
         ) : (
@@ -77,11 +70,11 @@ export function Objects({ keyspace, type, description, chosen }: Props) {
   );
 }
 
-function List({ keyspace, type, chosen, changes }: Omit<Props, "description"> & { changes: number }) {
+function List({ keyspace, type, chosen }: Omit<Props, "description">) {
   const [key, setKey] = useState("");
   const prefix = usePrefix(keyspace);
   const { cursor, pager } = useCursors(prefix.search);
-  const page = useLoad(`${prefix.search} ${cursor} ${changes}`, (signal) => {
+  const page = useListing(`${prefix.search} ${cursor}`, (signal) => {
     const call = { headers: rangeHeaders(prefix.bytes, cursor), signal };
     return json<{ keys: string[]; cursor: string | null }>(path`ks/${keyspace}/objects` + pageOf(type), call);
   });
@@ -101,7 +94,7 @@ function List({ keyspace, type, chosen, changes }: Omit<Props, "description"> & 
         </Form>
         {prefix.form}
       </div>
-      <Await on={page}>
+      <Await on={page} isDated>
         {({ keys, cursor: next }) => (
           <>
             <Table rows={keys} columns={[{ title: "Key", kind: "wide", cell }]} keyOf={(key) => key} empty={empty} />
@@ -137,17 +130,11 @@ async function show(
   }
 }
 
-function ObjectState({ changes, ...target }: Target & { changes: number }) {
-  const [reloads, setReloads] = useState(0);
-  const state = useLoad(`${changes} ${reloads}`, (signal) => show(target, signal));
+function ObjectState(target: Target) {
+  const state = useListing("", (signal) => show(target, signal));
   const fields = Object.entries(state.data?.fields ?? {}).map(([key, value]) => ({ key, value }));
   const tables = Object.entries(state.data?.tables ?? {}).sort(
     ([one], [other]) => Number(SDK_TABLES.has(one)) - Number(SDK_TABLES.has(other)),
-  );
-  const reload = (
-    <Button kind="small" onClick={() => setReloads(reloads + 1)}>
-      Reload
-    </Button>
   );
   const empty = state.data ? (
     <Empty title="No plain fields" />
@@ -156,23 +143,31 @@ function ObjectState({ changes, ...target }: Target & { changes: number }) {
   );
   return (
     <>
-      <Card title="State" actions={reload}>
-        <Await on={state}>
+      <Card title="State">
+        <Await on={state} isDated>
           {() => <Table rows={fields} columns={plainColumns("Field")} keyOf={({ key }) => String(key)} empty={empty} />}
         </Await>
       </Card>
       {tables.map(([name, first]) => (
-        <ObjectTable key={name} target={target} name={name} first={first} />
+        <ObjectTable key={name} target={target} name={name} first={first} readAt={state.at} />
       ))}
     </>
   );
 }
 
-function ObjectTable({ target, name, first }: { target: Target; name: string; first: Rows }) {
+interface TableProps {
+  target: Target;
+  name: string;
+  first: Rows;
+  /** The time of `first`. A later page is read again with it. */
+  readAt?: number;
+}
+
+function ObjectTable({ target, name, first, readAt }: TableProps) {
   const { cursor, pager } = useCursors(name);
-  const page = useLoad(cursor, async (signal) =>
-    cursor ? (member((await show(target, signal, name, cursor))?.tables, name) ?? { rows: [], cursor: null }) : first,
-  );
+  const load = async (signal: AbortSignal): Promise<Rows> =>
+    cursor ? (member((await show(target, signal, name, cursor))?.tables, name) ?? { rows: [], cursor: null }) : first;
+  const page = useLoad(cursor, load, { version: `${readAt}` });
   const runLink = ({ key }: Entry) => (
     <RunLink keyspace={target.keyspace} id={{ type: target.type, key: target.object, name: String(key) }} />
   );

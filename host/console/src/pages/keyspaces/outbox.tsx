@@ -3,9 +3,9 @@
 import { useState } from "preact/hooks";
 import { bytesIn } from "../../api/keys";
 import { type Mend, type Message, listMessages, mendAll, mendOne, needsForce } from "../../api/outbox";
-import { DASH, count, duration, plural } from "../../lib/format";
-import { useAction, useLoad } from "../../lib/hooks";
-import { refresh } from "../../model/monitor";
+import { DASH, count, duration, firstLine, plural } from "../../lib/format";
+import { useAction, useListing } from "../../lib/hooks";
+import { useParameter } from "../../lib/route";
 import { Dialog, openDialog, useDialog } from "../../ui/dialog";
 import { Select } from "../../ui/form";
 import { Await, Badge, Button, Card, Empty, Notice } from "../../ui/parts";
@@ -61,22 +61,20 @@ const COLUMNS: Column<Message>[] = [
     cell: ({ error, callback_failed }) => (
       <>
         {callback_failed && <span class="muted">In the callback: </span>}
-        <Text of={error} limit={200} />
+        <Text of={firstLine(error)} limit={200} />
       </>
     ),
   },
 ];
 
 export function Outbox({ keyspace }: { keyspace: string }) {
-  const [state, setState] = useState("");
+  const [state, setState] = useParameter("state");
   const { cursor, pager } = useCursors(state);
-  const page = useLoad(
-    `${keyspace} ${state} ${cursor}`,
-    (signal) => listMessages(keyspace, state, cursor, signal),
-    INTERVAL_MS,
-  );
+  const page = useListing(`${keyspace} ${state} ${cursor}`, (signal) => listMessages(keyspace, state, cursor, signal), {
+    everyMs: INTERVAL_MS,
+  });
   const open = (mend: Mend, message?: Message) => () =>
-    openDialog(<Confirm keyspace={keyspace} mend={mend} message={message} onChange={page.reload} />);
+    openDialog(<Confirm keyspace={keyspace} mend={mend} message={message} />);
   const buttons = (message: Message) =>
     MENDS.map((mend) => (
       <Button key={mend} kind="small" label={`${VERBS[mend]} ${message.id}`} onClick={open(mend, message)}>
@@ -117,7 +115,8 @@ export function Outbox({ keyspace }: { keyspace: string }) {
 }
 
 function effectOf(mend: Mend, message?: Message): string {
-  if (!message) return mend === "drop" ? "They are removed for good." : "Those with an unknown outcome are skipped.";
+  if (!message)
+    return mend === "drop" ? "They are removed for good." : "Dead letters with an unknown outcome are skipped.";
   if (message.state === "waiting")
     return mend === "retry"
       ? "The next attempt is made now."
@@ -132,23 +131,18 @@ interface ConfirmProps {
   mend: Mend;
   /** Without it, all dead letters. */
   message?: Message;
-  onChange: () => void;
 }
 
-function Confirm({ keyspace, mend, message, onChange }: ConfirmProps) {
+function Confirm({ keyspace, mend, message }: ConfirmProps) {
   const [action, dialog] = [useAction(), useDialog()];
   const [result, setResult] = useState("");
   const work = async (): Promise<void> => {
-    try {
-      if (message) return await mendOne(keyspace, mend, message).then(dialog.close);
-      const { done, skipped } = await mendAll(keyspace, mend);
-      setResult(
-        `${plural(done, "dead letter")} ${mend === "drop" ? "dropped" : `retried, ${count(skipped)} skipped`}.`,
-      );
-    } finally {
-      onChange();
-      refresh();
+    if (message) {
+      await mendOne(keyspace, mend, message);
+      return dialog.finish(`Message ${message.id} ${mend === "drop" ? "was dropped" : "is being retried"}.`);
     }
+    const { done, skipped } = await mendAll(keyspace, mend);
+    setResult(`${plural(done, "dead letter")} ${mend === "drop" ? "dropped" : `retried, ${count(skipped)} skipped`}.`);
   };
   const isDestructive = mend === "drop" || (message && needsForce(message));
   return (

@@ -1,7 +1,7 @@
 /** A list that is read page by page. */
 
 import type { ComponentChildren } from "preact";
-import { useLoad } from "../../lib/hooks";
+import { useListing } from "../../lib/hooks";
 import { Await, Empty } from "../../ui/parts";
 import { type Column, Table, useCursors } from "../../ui/table";
 
@@ -20,9 +20,9 @@ interface Props<T> {
 
 export function Paged<T>({ list, load, noun, ...table }: Props<T>) {
   const { cursor, pager } = useCursors(list);
-  const page = useLoad(`${list} ${cursor}`, (signal) => load(cursor, signal));
+  const page = useListing(`${list} ${cursor}`, (signal) => load(cursor, signal));
   return (
-    <Await on={page}>
+    <Await on={page} isDated>
       {({ rows, cursor: next, note }) => (
         <>
           {note && <p class="padded muted">{note}</p>}

@@ -10,7 +10,7 @@ import { instant } from "../../lib/instant";
 import { Dialog } from "../../ui/dialog";
 import { Await, Button, Notice } from "../../ui/parts";
 import { type Column, Table } from "../../ui/table";
-import { Block, KeyText, Text } from "../../ui/text";
+import { Block, KeyText, Prose, Text } from "../../ui/text";
 import { useRestoreButton } from "./restored";
 
 const SHORT_MS = 25_000;
@@ -62,7 +62,7 @@ export function Preview({ keyspace, unixMs, isBeforeRestore }: Props) {
       action={action}
       submit={target && buttonFor(`Restore ${keyspace}`, target)}
     >
-      <Await on={loaded}>
+      <Await on={loaded} waiting={`Comparing that moment with the present, for up to ${duration(withinMs)}…`}>
         {(preview) => (
           <>
             <Effects of={preview} />
@@ -114,7 +114,7 @@ function Changes({ of: preview, compareLonger }: { of: RestorePreview; compareLo
   if (unreadable)
     return (
       <p>
-        The changes cannot be counted: <Text of={unreadable} />.
+        The changes cannot be counted: <Prose of={unreadable} />.
       </p>
     );
   const total = sum(KINDS.map((kind) => preview[kind]));

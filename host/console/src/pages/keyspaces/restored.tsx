@@ -1,16 +1,15 @@
 /** A keyspace during a restore, and after it: the progress, and the buttons that finish, undo and resume. */
 
-import { useState } from "preact/hooks";
+import { useRef, useState } from "preact/hooks";
 import { type Restore, type Target, beginRestore, lastRestore, resume } from "../../api/history";
 import type { Keyspace } from "../../api/types";
 import { Cell, useCell } from "../../lib/cell";
-import { useAction, useLoad } from "../../lib/hooks";
+import { refresh, useAction, useLoad } from "../../lib/hooks";
 import { instant } from "../../lib/instant";
-import { refresh } from "../../model/monitor";
 import { isAdmin, unlessAdmin } from "../../model/session";
 import { Dialog, openDialog, useDialog } from "../../ui/dialog";
 import { Button, Notice } from "../../ui/parts";
-import { Text } from "../../ui/text";
+import { Prose } from "../../ui/text";
 
 const BUSY_MS = 1000;
 const IDLE_MS = 10_000;
@@ -28,7 +27,7 @@ export function useRestoreButton(keyspace: string) {
     text,
     work: (): Promise<void> =>
       beginRestore(keyspace, target)
-        .then(dialog.close)
+        .then(() => dialog.finish(`The restore of ${keyspace} to ${instant(target.unix_ms)} has begun.`))
         .finally(() => requests.set(requests.value + 1)),
     isDestructive: true,
     ignoresEnter: true,
@@ -43,15 +42,18 @@ export function RestoreNotice({ of }: { of?: Keyspace }) {
 function Notices({ of }: { of: Keyspace }) {
   const [{ keyspace, id }, isClosed, round] = [of, isBeingRestored(of), useCell(requests)];
   const [isRunning, setRunning] = useState(false);
+  const seenRef = useRef<string>(undefined);
   const load = async (signal: AbortSignal): Promise<{ restore: Restore | null }> => {
-    if (!isAdmin()) return { restore: null };
-    const answer = await lastRestore(keyspace, signal);
-    const runs = answer.restore?.state === "running";
-    if (isRunning && !runs) refresh();
-    setRunning(runs);
-    return answer;
+    const { restore } = isAdmin() ? await lastRestore(keyspace, signal) : { restore: null };
+    // Each stage of a restore, wherever it runs, outdates the keyspace's lists.
+    const seen = [restore?.state, restore?.unix_ms, restore?.saved_unix_ms, isClosed, of.paused].join();
+    if (seen !== (seenRef.current ?? seen)) refresh();
+    seenRef.current = seen;
+    setRunning(restore?.state === "running");
+    return { restore };
   };
-  const { data, error } = useLoad(`${id} ${round}`, load, isRunning || isClosed ? BUSY_MS : IDLE_MS);
+  const everyMs = isRunning || isClosed ? BUSY_MS : IDLE_MS;
+  const { data, error } = useLoad(`${id} ${round} ${isAdmin()}`, load, { everyMs, version: `${of.paused}` });
   if (!data && !error) return null;
   const restore = data?.restore;
   if (restore?.state === "running") return <Progress of={restore} isSilent={error !== undefined} />;
@@ -91,7 +93,7 @@ function Unfinished({ of }: { of: Restore }) {
           The restore of {of.keyspace} to {instant(of.unix_ms)} is unfinished, so its clients are refused.
         </strong>
         <small>
-          <Text of={of.error ?? "The node stopped while it ran."} />
+          <Prose of={of.error ?? "The node stopped while it ran."} />
         </small>
       </span>
       <Button onClick={() => openDialog(<Finish of={of} />)}>Finish…</Button>
@@ -123,7 +125,7 @@ function Outcome({ of, mayUndo }: { of: Restore; mayUndo: boolean }) {
             ? `${keyspace} was restored to ${instant(unix_ms)}.`
             : `The restore of ${keyspace} to ${instant(unix_ms)} has failed.`}
         </strong>{" "}
-        {error && <Text of={error} />}
+        {error && <Prose of={error} />}
         {saved !== null && until !== null && (
           <small>
             This node keeps the replaced state of {instant(saved)} until {instant(until)}, or until a purge.
@@ -172,7 +174,7 @@ function Closed({ of }: { of: Keyspace }) {
         admin sees its state in the console of that node, and can finish it there. If the restore's command no longer
         runs, repeat that command in the same directory.
         <small>
-          <Text of={(of.warnings ?? []).join("; ")} />
+          <Prose of={(of.warnings ?? []).join("; ")} />
         </small>
       </span>
     </Notice>
@@ -196,7 +198,7 @@ function Paused({ keyspace }: { keyspace: string }) {
 
 function Resume({ keyspace }: { keyspace: string }) {
   const [action, dialog] = [useAction(), useDialog()];
-  const work = (): Promise<void> => resume(keyspace).then(dialog.close).finally(refresh);
+  const work = (): Promise<void> => resume(keyspace).then(() => dialog.finish(`${keyspace} was resumed.`));
   return (
     <Dialog title={`Resume ${keyspace}`} action={action} submit={{ text: "Resume", work, isDestructive: true }}>
       <p>

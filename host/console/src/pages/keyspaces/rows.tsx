@@ -1,11 +1,13 @@
 /** The columns of an object's fields, tables and timers. */
 
+import type { RunSummary } from "../../api/workflows";
 import { escaped, toBytes } from "../../lib/bytes";
 import { moment, plural } from "../../lib/format";
 import { isRecord, member } from "../../lib/json";
 import { Badge } from "../../ui/parts";
 import type { Column } from "../../ui/table";
-import { KeyText, Text, ValueText } from "../../ui/text";
+import { KeyText, Lines, Text, ValueText } from "../../ui/text";
+import { Status } from "./run";
 
 /** Rows with more members stay JSON. */
 const MAX_COLUMNS = 6;
@@ -52,7 +54,7 @@ function timerState({ value }: Entry) {
   const state = part(failing, "parked") ? "parked" : attempts ? `failed ${plural(attempts, "time")}` : "waits for room";
   return (
     <>
-      <Badge tone={attempts ? "bad" : "warn"}>{state}</Badge> <Text of={String(part(failing, "error"))} />
+      <Badge tone={attempts ? "bad" : "warn"}>{state}</Badge> <Lines of={String(part(failing, "error"))} />
     </>
   );
 }
@@ -77,7 +79,7 @@ export function columnsOf(table: string, rows: Entry[], runLink: Column<Entry>["
       return [
         { title: "Run", cell: runLink },
         textColumn("Workflow", "workflow"),
-        textColumn("Status", "status"),
+        { title: "Status", cell: ({ value }) => isRecord(value) && <Status of={value as unknown as RunSummary} /> },
         { title: "Started", cell: ({ value }) => moment(Number(part(value, "started_ms"))) },
         { title: "Error", kind: "wide", cell: ({ value }) => asJson(part(part(value, "error"), "message")) },
       ];

@@ -11,15 +11,16 @@ import {
   retryRun,
   showRun,
 } from "../../api/workflows";
-import { count, duration, moment } from "../../lib/format";
-import { useAction, useLoad } from "../../lib/hooks";
+import { count, duration, moment, some } from "../../lib/format";
+import { useAction, useListing } from "../../lib/hooks";
 import { link } from "../../lib/route";
-import { prefixes } from "../../model/session";
+import { unlessWriter } from "../../model/session";
 import { Dialog, openDialog, useDialog } from "../../ui/dialog";
 import { Check } from "../../ui/form";
-import { Await, Badge, Button, Card, Notice, type Tone } from "../../ui/parts";
+import { reportSuccess } from "../../ui/outcome";
+import { Await, Badge, Button, Card, Failure, Notice, type Tone } from "../../ui/parts";
 import { type Column, Pager, Table } from "../../ui/table";
-import { Block, Text } from "../../ui/text";
+import { Block, Lines, Text } from "../../ui/text";
 
 const INTERVAL_MS = 2000;
 /** A node gives this many steps at once. */
@@ -65,7 +66,12 @@ export function RunLink({ keyspace, id: { type, key, name } }: Props) {
   );
 }
 
-const COLUMNS: Column<Step & { number: number }>[] = [
+type Numbered = Step & { number: number };
+
+const numbered = ({ steps, first_step = 0 }: Run): Numbered[] =>
+  steps.map((step, place) => ({ ...step, number: first_step + place + 1 }));
+
+const COLUMNS: Column<Numbered>[] = [
   { title: "Step", kind: "number", cell: ({ number }) => number },
   { title: "Kind", cell: ({ kind, child }) => <Text of={child ? "child" : kind} /> },
   {
@@ -105,21 +111,31 @@ export function RunDetails({ keyspace, id }: Props) {
   const which = JSON.stringify([keyspace, id]);
   const [page, setPage] = useState<{ which: string; from?: number }>({ which });
   const from = page.which === which ? page.from : undefined;
-  const loaded = useLoad(`${which} ${from}`, (signal) => showRun(keyspace, id, from, signal), INTERVAL_MS);
+  const loaded = useListing(`${which} ${from}`, (signal) => showRun(keyspace, id, from, signal), {
+    everyMs: INTERVAL_MS,
+  });
   const retrying = useAction();
-  const refusal = prefixes(keyspace, "write").includes("") ? undefined : "Requires the role write on all keys";
-  const retry = (
-    <Button onClick={() => retrying.run(() => retryRun(keyspace, id).finally(loaded.reload))} refusal={refusal}>
-      Retry now
-    </Button>
-  );
-  const cancel = (
-    <Button
-      onClick={() => openDialog(<Cancel keyspace={keyspace} id={id} onChange={loaded.reload} />)}
-      refusal={refusal}
-    >
-      Cancel run…
-    </Button>
+  const refusal = unlessWriter(keyspace);
+  const retry = async (): Promise<void> => {
+    const { retried } = await retryRun(keyspace, id).finally(loaded.reload);
+    reportSuccess(retried ? "The run is being retried." : "The run needed no retry.");
+  };
+  const buttons = (run: Run) => (
+    <div class="row inline">
+      {(isHeld(run) || run.status === "failed") && (
+        <Button onClick={() => retrying.run(retry)} refusal={refusal}>
+          Retry now
+        </Button>
+      )}
+      {run.status === "running" && (
+        <Button
+          onClick={() => openDialog(<Cancel keyspace={keyspace} id={id} isCancelling={run.cancelling} />)}
+          refusal={refusal}
+        >
+          {run.cancelling ? "End it at once…" : "Cancel run…"}
+        </Button>
+      )}
+    </div>
   );
   return (
     <Await on={loaded}>
@@ -131,27 +147,14 @@ export function RunDetails({ keyspace, id }: Props) {
                 Run <Text of={run.name} limit={80} />
               </>
             }
-            actions={
-              ["running", "failed"].includes(run.status) && (
-                <div class="row inline">
-                  {(isHeld(run) || run.status === "failed") && retry}
-                  {run.status === "running" && cancel}
-                </div>
-              )
-            }
+            actions={buttons(run)}
           >
-            {retrying.error && (
-              <div class="padded">
-                <Notice tone="bad">
-                  <Text of={retrying.error.message} />
-                </Notice>
-              </div>
-            )}
+            <Failure error={retrying.error} isWrite />
             <Facts keyspace={keyspace} run={run} />
           </Card>
           <Card title="Steps">
             <Table
-              rows={run.steps.map((step, place) => ({ ...step, number: (run.first_step ?? 0) + place + 1 }))}
+              rows={numbered(run)}
               columns={COLUMNS}
               keyOf={({ number }) => number}
               pageRows={PAGE_STEPS}
@@ -194,9 +197,10 @@ function Facts({ keyspace, run }: { keyspace: string; run: Run }) {
         started {moment(run.started_ms)}
         {run.ended_ms !== undefined && ` · took ${lasted(run)}`}
       </p>
+      {run.status === "running" && !isHeld(run) && <Wait of={run} />}
       {run.error && (
         <Notice tone={run.status === "cancelled" ? "info" : "bad"}>
-          <Text of={`${run.error.name}: ${run.error.message}`} keepsLines />
+          <Lines of={`${run.error.name}: ${run.error.message}`} />
         </Notice>
       )}
       {value("Arguments", run.arguments)}
@@ -205,26 +209,59 @@ function Facts({ keyspace, run }: { keyspace: string; run: Run }) {
   );
 }
 
-function Cancel({ keyspace, id, onChange }: Props & { onChange: () => void }) {
+const AT_ONCE =
+  "“End it at once” runs no more of the run's code, so nothing is compensated. Calls under way may still take effect.";
+
+function stepText({ number, kind, child, target, method, due_ms }: Numbered): string {
+  const parts = [child ? "child" : kind, target, method, due_ms !== undefined && `until ${moment(due_ms)}`];
+  return `step ${number} (${parts.filter(Boolean).join(" ")})`;
+}
+
+function Wait({ of: run }: { of: Run }) {
+  const waiting = numbered(run).filter(({ status }) => status === "waiting");
+  const otherwise = run.step_count ? "a step on another page, or for its code to run" : "its code to run";
+  const wait = <Text of={`The run waits for ${some(waiting.map(stepText)) || otherwise}.`} />;
+  if (!run.cancelling) return <p>{wait}</p>;
+  return (
+    <Notice tone="warn">
+      <span>
+        {wait} A cancellation does not interrupt a call under way, cleanup code, or code in <code>wf.shield</code>.
+        <small>{AT_ONCE}</small>
+      </span>
+    </Notice>
+  );
+}
+
+function Cancel({ keyspace, id, isCancelling }: Props & { isCancelling: boolean }) {
   const [action, dialog] = [useAction(), useDialog()];
-  const [force, setForce] = useState(false);
-  const work = () => cancelRun(keyspace, id, force).then(dialog.close).finally(onChange);
+  const [force, setForce] = useState(isCancelling);
+  const work = async (): Promise<void> => {
+    await cancelRun(keyspace, id, force);
+    const outcome = force
+      ? "was ended."
+      : "was told to stop. A run that has passed its point of no return still ends as done.";
+    dialog.finish(<Text of={`The run ${id.name} ${outcome}`} />);
+  };
   return (
     <Dialog
       title={
         <>
-          Cancel the run <Text of={id.name} limit={80} />
+          {isCancelling ? "End" : "Cancel"} the run <Text of={id.name} limit={80} />
         </>
       }
       action={action}
       submit={{ text: "Stop the run", work, isDestructive: true, ignoresEnter: true }}
     >
-      <p>
-        {force
-          ? "None of its code runs, so nothing is compensated. Calls under way may still take effect."
-          : "Its sleeps and signals fail, and its code can then compensate. Calls under way still finish."}
-      </p>
-      <Check label="End it at once" value={force} onChange={setForce} />
+      {!isCancelling && (
+        <>
+          <p>
+            The run's sleeps and signals fail, and its code can then compensate. Calls under way, cleanup code and code
+            in <code>wf.shield</code> still finish.
+          </p>
+          <Check label="End it at once" value={force} onChange={setForce} />
+        </>
+      )}
+      <p class={force ? "" : "muted"}>{AT_ONCE}</p>
     </Dialog>
   );
 }

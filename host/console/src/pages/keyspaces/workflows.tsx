@@ -1,12 +1,11 @@
 /** The list of a keyspace's runs. */
 
-import { useState } from "preact/hooks";
 import { type RunSummary, listRuns } from "../../api/workflows";
-import { moment } from "../../lib/format";
-import { useLoad } from "../../lib/hooks";
-import { route } from "../../lib/route";
+import { firstLine, moment } from "../../lib/format";
+import { useListing } from "../../lib/hooks";
+import { useParameter } from "../../lib/route";
 import { Select, optionsOf } from "../../ui/form";
-import { Await, Button, Card, Empty } from "../../ui/parts";
+import { Await, Card, Empty } from "../../ui/parts";
 import { type Column, Table, useCursors } from "../../ui/table";
 import { Text } from "../../ui/text";
 import { usePrefix } from "./prefix";
@@ -21,27 +20,26 @@ const columnsOf = (keyspace: string): Column<RunSummary>[] => [
   { title: "Status", cell: (run) => <Status of={run} /> },
   { title: "Started", cell: ({ started_ms }) => moment(started_ms) },
   { title: "Took", kind: "number", cell: lasted },
-  { title: "Error", kind: "wide", cell: ({ error }) => error && <Text of={error.message} limit={200} /> },
+  { title: "Error", kind: "wide", cell: ({ error }) => error && <Text of={firstLine(error.message)} limit={200} /> },
 ];
 
 /** A search reads all slots, so it is not repeated by itself. */
 export function Workflows({ keyspace }: { keyspace: string }) {
-  const [status, setStatus] = useState(route.value.query.get("status") ?? "");
+  const [status, setStatus] = useParameter("status");
   const prefix = usePrefix(keyspace);
   const { cursor, pager } = useCursors(`${prefix.search} ${status}`);
-  const page = useLoad(`${keyspace} ${prefix.search} ${status} ${cursor}`, (signal) =>
+  const page = useListing(`${keyspace} ${prefix.search} ${status} ${cursor}`, (signal) =>
     listRuns(keyspace, { prefix: prefix.bytes, status, cursor }, signal),
   );
   const actions = (
     <div class="row inline">
       <Select label="Status" value={status} onChange={setStatus} options={STATUSES} />
       {prefix.form}
-      <Button onClick={page.reload}>Reload</Button>
     </div>
   );
   return (
     <Card title="Runs" actions={actions}>
-      <Await on={page}>
+      <Await on={page} isDated>
         {({ runs, cursor: next }) => (
           <>
             <Table

@@ -6,14 +6,16 @@ import { shardsToRollBack } from "../../api/plugins";
 import type { Operation, Plugin, PluginName } from "../../api/types";
 import { byName, plural, some, versionOf } from "../../lib/format";
 import { useAction } from "../../lib/hooks";
+import { releaseOf } from "../../lib/versions";
 import type { Deployment, ShardRun } from "../../model/deployments";
-import { refresh } from "../../model/monitor";
+import type { View } from "../../model/monitor";
 import { unlessAdmin } from "../../model/session";
 import { Dialog, openDialog, useDialog } from "../../ui/dialog";
 import { Labelled } from "../../ui/form";
 import { Breaks, OperationDialog } from "../../ui/operation";
 import { Button, Notice } from "../../ui/parts";
 import { Text } from "../../ui/text";
+import { Activate } from "./activate";
 import { SwitchDialog } from "./switch";
 
 /** The node compiles the module before it answers. */
@@ -25,7 +27,7 @@ interface Uploaded {
   breaks?: string[];
 }
 
-export function Upload({ down }: { down: string[] }) {
+export function Upload({ down, plugins }: { down: string[]; plugins: Plugin[] }) {
   const input = useRef<HTMLInputElement>(null);
   const [uploaded, setUploaded] = useState<Uploaded>();
   const upload = async (): Promise<Operation> => {
@@ -37,18 +39,29 @@ export function Upload({ down }: { down: string[] }) {
     setUploaded(answer);
     return answer.operation;
   };
+  const running = plugins.find(({ sha256 }) => sha256 === uploaded?.plugin.sha256)?.active.length;
   const outcome = uploaded?.breaks ? (
     <Breaks of={uploaded.breaks}>Compared with the versions that run, it breaks the following.</Breaks>
   ) : (
-    <p class="muted">No shard runs it until you activate it.</p>
+    <p class="muted">
+      {running
+        ? `The cluster has this module already, and runs it on ${plural(running, "shard")}.`
+        : "No shard runs it until you activate it."}
+    </p>
   );
   const hint = (
     <>
-      The .wasm file that <code>raft-kv-plugin build</code> writes. No shard runs it yet.
+      The .wasm file that <code>raft-kv-plugin build</code> writes. An upload switches no shard.
     </>
   );
   return (
-    <OperationDialog title="Upload a plugin" verb="Upload" begin={upload} outcome={outcome}>
+    <OperationDialog
+      title="Upload a plugin"
+      verb="Upload"
+      begin={upload}
+      outcome={outcome}
+      waiting="The node compiles the module."
+    >
       <Labelled label="Module" hint={hint}>
         {(ids) => <input {...ids} ref={input} type="file" accept=".wasm" required />}
       </Labelled>
@@ -59,21 +72,36 @@ export function Upload({ down }: { down: string[] }) {
 
 /** A rollback never goes forward. The node judges pre-releases of one version. */
 function canRollBack({ previous, shard: { plugin } }: ShardRun): boolean {
-  const release = ({ version }: PluginName): string => version.replace(/[-+].*/, "");
-  return previous !== undefined && (previous.name !== plugin.name || byName(release(previous), release(plugin)) <= 0);
+  return (
+    previous !== undefined && (previous.name !== plugin.name || byName(releaseOf(previous), releaseOf(plugin)) <= 0)
+  );
 }
 
-export function RollBackButton({ of, kind }: { of: Deployment; kind?: "small" | "danger" }) {
+/** The buttons that return to the version before: a rollback, or an activation if that version is the newer one. */
+export function ReturnButtons({ of, view, kind }: { of: Deployment; view: View; kind?: "small" | "danger" }) {
+  const newer = of.runs.find((run) => run.previous && !canRollBack(run))?.previous;
+  const whyNot = newer
+    ? `These shards ran the newer ${versionOf(newer)} before, and a rollback never goes forward`
+    : "These shards have run no earlier version";
   return (
-    <Button
-      kind={kind}
-      refusal={
-        unlessAdmin(of.keyspace) ?? (of.runs.some(canRollBack) ? undefined : "These shards have run no earlier version")
-      }
-      onClick={() => openDialog(<RollBack of={of} />)}
-    >
-      Roll back{kind !== "small" && <Text of={` ${of.plugin.version}`} />}…
-    </Button>
+    <>
+      <Button
+        kind={kind}
+        refusal={unlessAdmin(of.keyspace) ?? (of.runs.some(canRollBack) ? undefined : whyNot)}
+        onClick={() => openDialog(<RollBack of={of} />)}
+      >
+        Roll back{kind !== "small" && <Text of={` ${of.plugin.version}`} />}…
+      </Button>
+      {newer && (
+        <Button
+          kind={kind === "small" ? kind : undefined}
+          refusal={unlessAdmin(of.keyspace)}
+          onClick={() => openDialog(<Activate view={view} keyspace={of.keyspace} plugin={newer} />)}
+        >
+          Activate <Text of={newer.version} /> again…
+        </Button>
+      )}
+    </>
   );
 }
 
@@ -85,7 +113,13 @@ function RollBack({ of: { keyspace, plugin, runs } }: { of: Deployment }) {
     body: { shards: await shardsToRollBack(keyspace, plugin.sha256, [...targets.keys()]) },
   });
   return (
-    <SwitchDialog title={`Roll ${versionOf(plugin)} back?`} verb="Roll back" isDestructive request={request}>
+    <SwitchDialog
+      title={`Roll ${versionOf(plugin)} back?`}
+      verb="Roll back"
+      keyspace={keyspace}
+      isDestructive
+      request={request}
+    >
       <p>
         In {keyspace}, {plural(shards.length, "shard")} will run{" "}
         <strong>
@@ -102,8 +136,7 @@ export function Delete({ plugin }: { plugin: Plugin }) {
   const dialog = useDialog();
   const work = async (): Promise<void> => {
     await json(path`admin/plugin/${plugin.name}/${plugin.version}`, { method: "DELETE" });
-    refresh();
-    dialog.close();
+    dialog.finish(<Text of={`${versionOf(plugin)} was deleted.`} />);
   };
   return (
     <Dialog

@@ -4,6 +4,7 @@ import { useState } from "preact/hooks";
 import { path } from "../../api/http";
 import type { PluginName } from "../../api/types";
 import { amount, plural, versionOf } from "../../lib/format";
+import { byVersion, isOlder } from "../../lib/versions";
 import { commandsOf } from "../../model/deployments";
 import { type View, loadOf } from "../../model/monitor";
 import { isAdminOf } from "../../model/session";
@@ -34,10 +35,16 @@ export function Activate({ view, ...given }: { view: View; plugin: PluginName; k
   const active = view.plugins.flatMap((one) => one.active).filter((one) => (one.keyspace ?? "default") === keyspace);
   const limitsDiffer = new Set(active.map(({ fuel, memory_bytes }) => `${fuel} ${memory_bytes}`)).size > 1;
   const past = commandsOf(view, plugin);
+  const newest = changing
+    .map((shard) => shard.plugin)
+    .sort(byVersion)
+    .findLast((running) => isOlder(plugin, running));
   return (
     <SwitchDialog
       title="Activate a version"
-      verb="Activate"
+      verb={newest ? "Downgrade" : "Activate"}
+      isDestructive={newest !== undefined}
+      keyspace={keyspace}
       request={request}
       terms={canary ? { canary, canary_time: canaryTime.trim() } : {}}
       consent={{ allow_breaking: true }}
@@ -49,7 +56,7 @@ export function Activate({ view, ...given }: { view: View; plugin: PluginName; k
           label="Version"
           value={sha256}
           onChange={setSha256}
-          options={view.plugins.map((one) => [one.sha256, versionOf(one)])}
+          options={view.plugins.toSorted(byVersion).map((one) => [one.sha256, versionOf(one)])}
         />
         <Select
           label="Keyspace"
@@ -83,6 +90,11 @@ export function Activate({ view, ...given }: { view: View; plugin: PluginName; k
             ? "Their configuration stays. Their limits differ, and all get the highest."
             : "Their limits and configuration stay."}
         </p>
+      )}
+      {newest && (
+        <Notice tone="warn">
+          <Text of={`${versionOf(plugin)} is older than ${versionOf(newest)}, which runs now.`} />
+        </Notice>
       )}
       {changing.some((shard) => shard.plugin.name !== plugin.name) && (
         <Notice tone="warn">

@@ -1,15 +1,16 @@
 /** The plugin of one keyspace: its version on each shard, its faults and its log. */
 
-import { DASH, amount, count, moment, plural, versionOf } from "../../lib/format";
+import { DASH, amount, count, firstLine, moment, plural, versionOf } from "../../lib/format";
 import { link } from "../../lib/route";
+import { byVersion } from "../../lib/versions";
 import type { ShardRun } from "../../model/deployments";
 import type { View } from "../../model/monitor";
 import { isAdminOf, unlessAdmin } from "../../model/session";
 import { openDialog } from "../../ui/dialog";
 import { Button, Card, Empty, NeedsRole, Notice, Page } from "../../ui/parts";
 import { type Column, Table } from "../../ui/table";
-import { Text } from "../../ui/text";
-import { RollBackButton } from "./actions";
+import { Lines, Text } from "../../ui/text";
+import { ReturnButtons } from "./actions";
 import { Activate } from "./activate";
 import { Log } from "./log";
 
@@ -24,23 +25,16 @@ export function KeyspacePlugin({ keyspace, view }: { keyspace: string; view: Vie
     );
   }
   const { plugin } = deployments[0];
+  const highest = view.plugins.toSorted(byVersion).findLast((one) => one.name === plugin.name) ?? plugin;
   const about = deployments.map((one) => `${versionOf(one.plugin)} on ${plural(one.runs.length, "shard")}`).join(" · ");
   const actions = (
     <>
       {deployments.map((one) => (
-        <RollBackButton of={one} kind={one.isFailing ? "danger" : undefined} />
+        <ReturnButtons of={one} view={view} kind={one.isFailing ? "danger" : undefined} />
       ))}
       <Button
         refusal={unlessAdmin(keyspace)}
-        onClick={() =>
-          openDialog(
-            <Activate
-              view={view}
-              keyspace={keyspace}
-              plugin={view.plugins.findLast((one) => one.name === plugin.name) ?? plugin}
-            />,
-          )
-        }
+        onClick={() => openDialog(<Activate view={view} keyspace={keyspace} plugin={highest} />)}
       >
         Activate…
       </Button>
@@ -56,7 +50,7 @@ export function KeyspacePlugin({ keyspace, view }: { keyspace: string; view: Vie
               <strong>
                 <Text of={versionOf(one.plugin)} /> last failed at {moment(one.lastFaultAt)}.
               </strong>{" "}
-              {one.firstFault && <Text of={`Its first fault: ${one.firstFault}`} />}
+              {one.firstFault && <Text of={`Its first fault: ${firstLine(one.firstFault)}`} />}
             </span>
           </Notice>
         ))}
@@ -105,5 +99,5 @@ const RUNS: Column<ShardRun>[] = [
     sort: ({ faults }) => faults,
   },
   { title: "Last fault", cell: ({ lastFaultAt }) => moment(lastFaultAt) },
-  { title: "First fault", kind: "wide", cell: ({ firstFault }) => <Text of={firstFault ?? DASH} /> },
+  { title: "First fault", kind: "wide", cell: ({ firstFault }) => <Lines of={firstFault ?? DASH} /> },
 ];

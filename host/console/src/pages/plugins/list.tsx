@@ -1,7 +1,7 @@
 /** The versions that run, and all modules that the cluster has. */
 
 import type { Plugin } from "../../api/types";
-import { DASH, amount, count, moment, size, sum, versionOf } from "../../lib/format";
+import { DASH, amount, count, firstLine, moment, size, sum, versionOf } from "../../lib/format";
 import { link } from "../../lib/route";
 import { type Deployment, commandsOf, deploymentState } from "../../model/deployments";
 import { type View, loadOf } from "../../model/monitor";
@@ -12,11 +12,15 @@ import { type Column, Table } from "../../ui/table";
 import { Text } from "../../ui/text";
 import { downNodes } from "../shards/columns";
 import { Activate } from "./activate";
-import { Delete, RollBackButton, Upload } from "./actions";
+import { Delete, ReturnButtons, Upload } from "./actions";
 
 export function Plugins({ view }: { view: View }) {
   const upload = (
-    <Button kind="primary" refusal={unlessAdmin()} onClick={() => openDialog(<Upload down={[...downNodes(view)]} />)}>
+    <Button
+      kind="primary"
+      refusal={unlessAdmin()}
+      onClick={() => openDialog(<Upload down={[...downNodes(view)]} plugins={view.plugins} />)}
+    >
       Upload…
     </Button>
   );
@@ -64,14 +68,18 @@ function deploymentColumns(view: View): Column<Deployment>[] {
       sort: ({ faults }) => faults,
     },
     { title: "Last fault", cell: ({ lastFaultAt }) => moment(lastFaultAt) },
-    { title: "First fault", kind: "wide", cell: ({ firstFault }) => <Text of={firstFault ?? DASH} limit={160} /> },
+    {
+      title: "First fault",
+      kind: "wide",
+      cell: ({ firstFault }) => <Text of={firstLine(firstFault ?? DASH)} limit={160} />,
+    },
     {
       title: "Actions",
       kind: "actions",
       cell: (one) => (
         <>
           <a href={link(["plugins", one.keyspace])}>Shards and log</a>
-          <RollBackButton of={one} kind="small" />
+          <ReturnButtons of={one} view={view} kind="small" />
         </>
       ),
     },

@@ -5,12 +5,12 @@ import { json, path } from "../../api/http";
 import { bytesIn } from "../../api/keys";
 import { percentEncoded, toBytes } from "../../lib/bytes";
 import { DASH, moment, some } from "../../lib/format";
-import { useLoad } from "../../lib/hooks";
-import { link } from "../../lib/route";
+import { useListing } from "../../lib/hooks";
+import { link, useFlag, useParameter } from "../../lib/route";
 import { Check, Input } from "../../ui/form";
 import { Await, Badge, Card, Empty, Notice, type Tone } from "../../ui/parts";
 import { type Column, Table } from "../../ui/table";
-import { KeyText, Text } from "../../ui/text";
+import { KeyText, Lines, Text } from "../../ui/text";
 
 const LINES = 200;
 const INTERVAL_MS = 5000;
@@ -97,25 +97,17 @@ const columnsOf = (keyspace: string): Column<Line>[] => [
   { title: "Key", cell: (line) => <Key keyspace={keyspace} line={line} /> },
   { title: "Method", cell: ({ method }) => <Text of={method ?? DASH} limit={60} /> },
   { title: "Cause", cell: (line) => <Cause line={line} /> },
-  {
-    title: "Message",
-    kind: "wide",
-    cell: ({ text }) => (
-      <span class="mono">
-        <Text of={text} />
-      </span>
-    ),
-  },
+  { title: "Message", kind: "wide", cell: ({ text }) => <Lines of={text} /> },
 ];
 
 export function Log({ keyspace, object }: { keyspace: string; object?: { type: string; key: string } }) {
   const [follows, setFollows] = useState(true);
-  const [onlyFailures, setOnlyFailures] = useState(Boolean(object));
-  const [filter, setFilter] = useState("");
+  const [onlyFailures, setOnlyFailures] = useFlag("failures", Boolean(object));
+  const [filter, setFilter] = useParameter("filter");
   const key = percentEncoded(toBytes(object?.key ?? "").slice(0, KEY_BYTES));
   const target = path`ks/${keyspace}/admin/plugin-log?limit=${LINES}` + `&failures=${onlyFailures}&key=${key}`;
   const load = (signal: AbortSignal) => json<{ lines: Line[]; missing: Record<string, string> }>(target, { signal });
-  const log = useLoad(target, load, follows ? INTERVAL_MS : undefined);
+  const log = useListing(target, load, { everyMs: follows ? INTERVAL_MS : undefined });
   const actions = (
     <div class="row inline">
       <Check label="Only failures" value={onlyFailures} onChange={setOnlyFailures} />
@@ -137,7 +129,7 @@ export function Log({ keyspace, object }: { keyspace: string; object?: { type: s
   );
   return (
     <Card title={object && onlyFailures ? "Recent failures" : "Log"} actions={actions}>
-      <Await on={log}>
+      <Await on={log} isDated={!follows}>
         {({ lines, missing }) => (
           <>
             {Object.keys(missing).length > 0 && (

@@ -7,19 +7,23 @@
 import { useState } from "preact/hooks";
 import { ApiError, json } from "../../api/http";
 import type { DryRun, Operation, Trial } from "../../api/types";
+import { useCell } from "../../lib/cell";
 import { amount, count, size } from "../../lib/format";
 import { useAction } from "../../lib/hooks";
+import { monitor } from "../../model/monitor";
+import { mergesIn } from "../../model/operations";
 import { Dialog, useDialog } from "../../ui/dialog";
 import { Check } from "../../ui/form";
 import { Breaks, Progress } from "../../ui/operation";
 import { Badge, Button, Failure, Notice, type Parent } from "../../ui/parts";
 import { type Column, Table } from "../../ui/table";
-import { Text } from "../../ui/text";
+import { Prose, Text } from "../../ui/text";
 
 /** The node may compile a module, and a dry run performs the whole migration. */
 const TRIAL_MS = 600_000;
 /** The time that a dry run has for checking rows. */
 const CHECK_TIME = "60s";
+const WAITING = `The dry run tries the migration, and checks rows for up to ${CHECK_TIME}.`;
 
 interface Request {
   target: string;
@@ -29,6 +33,7 @@ interface Request {
 interface Props extends Parent {
   title: string;
   verb: string;
+  keyspace: string;
   /** The request that a dry run and the operation share. */
   request: () => Request | Promise<Request>;
   /** Further members for the operation. */
@@ -44,7 +49,7 @@ interface Props extends Parent {
 type Findings = DryRun & { choice?: string; isAccepted?: boolean; hasFailed?: boolean };
 
 export function SwitchDialog(props: Props) {
-  const { title, verb, request, terms, consent, choice, refusal, isDestructive, children } = props;
+  const { title, verb, keyspace, request, terms, consent, choice, refusal, isDestructive, children } = props;
   const [action, dryRun, dialog] = [useAction(), useAction(), useDialog()];
   const [latest, setFindings] = useState<Findings>();
   const [operation, setOperation] = useState<Operation>();
@@ -90,8 +95,15 @@ export function SwitchDialog(props: Props) {
       }
     : { text: verb, refusal, isDestructive };
   return (
-    <Dialog title={title} action={action} submit={{ ...submit, work }} extra={extra}>
+    <Dialog
+      title={title}
+      action={action}
+      submit={{ ...submit, work, waiting: isAccepted ? undefined : WAITING }}
+      extra={extra}
+    >
       {children}
+      <Merges keyspace={keyspace} />
+      {dryRun.isBusy && <p class="muted">{WAITING}</p>}
       <Failure error={dryRun.error} />
       {trials.length > 0 && (
         <section class="card" aria-label="Dry run">
@@ -102,7 +114,10 @@ export function SwitchDialog(props: Props) {
             sortedBy="Dry run"
           />
           <p class="padded muted">
-            A dry run tries the switch and the migration, and no command. A canary tries those.
+            A dry run tries the switch and the migration, and no command. A canary tries commands.
+            {trials.every((trial) => !trial.refusal && !trial.checked_rows) &&
+              " No rows were checked: a dry run checks stored rows only for a plugin with objects or layouts."}
+            {trials.every((trial) => !trial.refusal && !trial.rows) && " No migration has rows to convert."}
           </p>
         </section>
       )}
@@ -124,6 +139,19 @@ export function SwitchDialog(props: Props) {
   );
 }
 
+/** It follows the cluster, since a merge can begin while the dialog is open. */
+function Merges({ keyspace }: { keyspace: string }) {
+  const { view } = useCell(monitor);
+  return (view ? mergesIn(keyspace, view.cluster) : []).map(({ id, description }) => (
+    <Notice tone="warn">
+      <span>
+        Operation {id}, “<Text of={description} />
+        ”, is under way. This switch can roll that merge back. Wait for the merge, or begin it again afterwards.
+      </span>
+    </Notice>
+  ));
+}
+
 function Verdict({ of: { refusal, complete }, hasBreaks }: { of: Trial; hasBreaks: boolean }) {
   if (refusal) return <Badge tone="bad">refused</Badge>;
   if (hasBreaks) return <Badge tone="warn">needs consent</Badge>;
@@ -138,7 +166,7 @@ const columnsOf = (hasBreaks: boolean): Column<Trial>[] => [
     sort: ({ refusal, breaks, complete }) => (refusal ? 3 : breaks.length ? 2 : Number(!complete)),
     cell: (trial) => (
       <>
-        <Verdict of={trial} hasBreaks={hasBreaks} /> <Text of={trial.refusal ?? ""} />
+        <Verdict of={trial} hasBreaks={hasBreaks} /> <Prose of={trial.refusal ?? ""} />
         {trial.samples.map(({ key, before, after }) => (
           <small class="mono">
             <Text of={key} />: <Text of={before ?? "(new)"} /> → <Text of={after ?? "(removed)"} />
@@ -147,8 +175,8 @@ const columnsOf = (hasBreaks: boolean): Column<Trial>[] => [
       </>
     ),
   },
-  { title: "Checked", kind: "number", cell: ({ checked_rows }) => count(checked_rows) },
-  { title: "Rows", kind: "number", cell: ({ rows }) => count(rows) },
+  { title: "Rows checked", kind: "number", cell: ({ checked_rows }) => count(checked_rows) },
+  { title: "Rows migrated", kind: "number", cell: ({ rows }) => count(rows) },
   { title: "Written", kind: "number", cell: ({ bytes }) => size(bytes) },
   { title: "Fuel", kind: "number", cell: ({ fuel }) => amount(fuel) },
 ];

@@ -5,7 +5,8 @@ import { begin, json, path } from "../../api/http";
 import type { Shard } from "../../api/types";
 import { amount, byName, plural, size, slotCount } from "../../lib/format";
 import { useAction } from "../../lib/hooks";
-import { type View, loadOf, refresh } from "../../model/monitor";
+import { type View, loadOf } from "../../model/monitor";
+import { otherHalfOf } from "../../model/operations";
 import { unlessAdmin } from "../../model/session";
 import { sizeOf } from "../../model/shards";
 import { Dialog, openDialog, useDialog } from "../../ui/dialog";
@@ -63,7 +64,7 @@ export function Merge({ shard, view }: Props) {
   const name = shard.shard_id;
   const others = view.cluster.shards.filter((one) => one.keyspace === shard.keyspace && one.shard_id !== name);
   others.sort((one, other) => byName(one.shard_id, other.shard_id));
-  const [target, setTarget] = useState(others[0]?.shard_id);
+  const [target, setTarget] = useState(() => (otherHalfOf(shard, view.cluster, others) ?? others[0])?.shard_id);
   if (!target) {
     return (
       <Dialog title={`${name} cannot be merged`}>
@@ -83,7 +84,8 @@ export function Merge({ shard, view }: Props) {
       begin={() => begin("admin/shard/merge", { sources: [name, target], target })}
     >
       <p>
-        Its slots and keys go to the other shard, and the name {name} disappears. Requests for them wait for a moment.
+        Its slots and keys go to the other shard, and the name {name} disappears. Requests for them wait briefly. An
+        activation in this keyspace rolls the merge back if the merge has not ended by then.
       </p>
       <Select label="Into" value={target} onChange={setTarget} options={others.map(option)} />
     </OperationDialog>
@@ -131,17 +133,18 @@ export function Move({ shard, from, view }: Props & { from: string }) {
   );
 }
 
-export function Lead({ shard: { shard_id: name }, node }: { shard: Shard; node: string }) {
-  const action = useAction();
-  const dialog = useDialog();
+export function Lead({ shard: { shard_id: name }, node, view }: Props & { node: string }) {
+  const [action, dialog] = [useAction(), useDialog()];
+  const caveat = view.cluster.balancer ? " The balancer is on, and may transfer the leadership again." : "";
   const work = async (): Promise<void> => {
-    await json(path`admin/shard/${name}/transfer-leader`, { method: "POST", body: JSON.stringify({ to: node }) });
-    refresh();
-    dialog.close();
+    const call = { method: "POST", body: JSON.stringify({ to: node }) } as const;
+    const { leader } = await json<{ leader?: string }>(path`admin/shard/${name}/transfer-leader`, call);
+    dialog.finish(`${node} ${leader ? "has taken" : "is taking"} over as the leader of ${name}.${caveat}`);
   };
+  const waiting = `The transfer waits for ${node} to catch up and take over.`;
   return (
-    <Dialog title={`Make ${node} the leader of ${name}?`} action={action} submit={{ text: "Transfer", work }}>
-      <p>Writes to the shard wait for a moment.</p>
+    <Dialog title={`Make ${node} the leader of ${name}?`} action={action} submit={{ text: "Transfer", work, waiting }}>
+      <p>Writes to the shard wait briefly.{caveat}</p>
     </Dialog>
   );
 }

@@ -1,9 +1,8 @@
 /** All shards: where they are, and how large and busy. */
 
-import { useState } from "preact/hooks";
 import type { Shard } from "../../api/types";
 import { amount, byName, count, max, plural, sum } from "../../lib/format";
-import { link } from "../../lib/route";
+import { link, useFlag, useParameter } from "../../lib/route";
 import { type View, loadOf } from "../../model/monitor";
 import { dataBytes, sizeOf } from "../../model/shards";
 import { Check, Input, Select, optionsOf } from "../../ui/form";
@@ -19,11 +18,11 @@ const SHADES = 4;
 
 const nodesOf = (shard: Shard): string[] => [...shard.replicas, ...shard.learners];
 
-export function Shards({ view, query }: { view: View; query: URLSearchParams }) {
-  const [text, setText] = useState("");
-  const [node, setNode] = useState(query.get("node") ?? "");
-  const [onlyUnwell, setOnlyUnwell] = useState(query.has("unwell"));
-  const [zone, setZone] = useState(query.get("zone") ?? "");
+export function Shards({ view }: { view: View }) {
+  const [text, setText] = useParameter("filter");
+  const [node, setNode] = useParameter("node");
+  const [onlyUnwell, setOnlyUnwell] = useFlag("unwell");
+  const [zone, setZone] = useParameter("zone");
   const { shards, nodes, zones, operations, balancer } = view.cluster;
   const chosen = zones?.find((one) => one.zone === zone);
   const atRisk = new Set(chosen?.shards_at_risk);
@@ -85,7 +84,7 @@ interface Holder {
 }
 
 function Placement({ view }: { view: View }) {
-  const [shade, setShade] = useState("load");
+  const [shade, setShade] = useParameter("shade", "load");
   const load = (shard: Shard): number => loadOf(view, shard.shard_id) ?? 0;
   const weight = shade === "load" ? load : dataBytes;
   const shards = view.cluster.shards.toSorted((one, other) => weight(other) - weight(one));
@@ -111,7 +110,7 @@ function Placement({ view }: { view: View }) {
       class={`tile shade-${Math.ceil((SHADES * weight(shard)) / heaviest) || 0} ${shard.leader === node ? "leads" : ""}`}
       title={`${shard.shard_id}: ${amount(load(shard))} ops/s, ${sizeOf([shard])}`}
     >
-      {density === "named" && shard.shard_id}
+      {density === "named" && <span class="line">{shard.shard_id}</span>}
     </a>
   );
   const tiles = ({ node, held }: Holder) => (
@@ -133,7 +132,7 @@ function Placement({ view }: { view: View }) {
       ),
     },
     { title: "Replicas (a dot marks the leader)", kind: "wide", cell: tiles },
-    { title: "Holds", kind: "number", cell: ({ held }) => count(held.length) },
+    { title: "Has", kind: "number", cell: ({ held }) => count(held.length) },
     { title: "Size", kind: "number", cell: ({ held }) => sizeOf(held) },
     { title: "Leads", kind: "number", cell: ({ led }) => count(led.length) },
     { title: "Ops/s led", kind: "number", cell: ({ led }) => amount(sum(led.map(load))) },

@@ -5,6 +5,7 @@ import { amount, count, percent, size, slotCount, some, versionOf } from "../../
 import { member } from "../../lib/json";
 import { link } from "../../lib/route";
 import { type Point, type View, loadOf } from "../../model/monitor";
+import { changesOf, endOf, transfersOf } from "../../model/operations";
 import { commitIndexes } from "../../model/rates";
 import { unlessAdmin } from "../../model/session";
 import { cannotServe, sizeOf } from "../../model/shards";
@@ -12,8 +13,8 @@ import { COLOURS, Chart } from "../../ui/chart";
 import { openDialog } from "../../ui/dialog";
 import { Badge, Button, Card, Empty, Notice, Page, Stat, type Tone } from "../../ui/parts";
 import { type Column, Table } from "../../ui/table";
-import { Text } from "../../ui/text";
-import { OperationTable } from "../operations";
+import { Prose, Text } from "../../ui/text";
+import { OperationTable, Transfers } from "../operations";
 import { Lead, Merge, Move, openSplit, whyNoChange, whyNoSplit } from "./actions";
 import { ShardState, downNodes, roleOf } from "./columns";
 
@@ -22,20 +23,10 @@ const TONES: Record<string, Tone> = { leader: "info", down: "bad", quarantined: 
 
 export function ShardPage({ name, view }: { name: string; view: View }) {
   const shard = view.cluster.shards.find((one) => one.shard_id === name);
-  if (!shard) {
-    return (
-      <Page title={name} above={ABOVE}>
-        <Empty title="There is no such shard">
-          It may have been merged or deleted: see the <a href={link(["operations"])}>operations</a>.
-        </Empty>
-      </Page>
-    );
-  }
+  if (!shard) return <Gone name={name} view={view} />;
   const load = loadOf(view, name);
   const value = (point: Point) => point.shards?.get(name) ?? (point.hasAllShards ? 0 : null);
-  const operations = view.cluster.operations.filter(
-    (one) => one.id === shard.operation || one.description.split(/[\s,]+/).includes(name),
-  );
+  const operations = changesOf(shard, view.cluster);
   const about = (
     <>
       <ShardState of={shard} cluster={view.cluster} /> in{" "}
@@ -59,7 +50,9 @@ export function ShardPage({ name, view }: { name: string; view: View }) {
     <Page title={name} above={ABOVE} about={about} actions={actions}>
       {shard.reason && (
         <Notice tone="bad">
-          <Text of={shard.reason} />
+          <span>
+            <Prose of={shard.reason} />
+          </span>
         </Notice>
       )}
       <div class="stats">
@@ -98,6 +91,24 @@ export function ShardPage({ name, view }: { name: string; view: View }) {
           <OperationTable operations={operations} />
         </Card>
       )}
+      <Transfers of={transfersOf(view).filter(({ group }) => group === shard.group)} />
+    </Page>
+  );
+}
+
+function Gone({ name, view }: { name: string; view: View }) {
+  const { operation, target } = endOf(name, view.cluster) ?? {};
+  return (
+    <Page title={name} above={ABOVE}>
+      {target ? (
+        <Empty title="This shard has been merged">
+          Its slots and keys went to <a href={link(["shards", target])}>{target}</a>.
+        </Empty>
+      ) : (
+        <Empty title={operation ? "This shard has been deleted" : "There is no such shard"}>
+          See the recent <a href={link(["operations"])}>operations</a>.
+        </Empty>
+      )}
     </Page>
   );
 }
@@ -109,7 +120,11 @@ function replicaColumns(shard: Shard, view: View): Column<string>[] {
   const actions = (node: string) => (
     <>
       {role(node) === "follower" && (
-        <Button kind="small" refusal={unlessAdmin()} onClick={() => openDialog(<Lead shard={shard} node={node} />)}>
+        <Button
+          kind="small"
+          refusal={unlessAdmin()}
+          onClick={() => openDialog(<Lead shard={shard} node={node} view={view} />)}
+        >
           Make leader…
         </Button>
       )}
@@ -130,7 +145,7 @@ function replicaColumns(shard: Shard, view: View): Column<string>[] {
       cell: (node) => (
         <>
           <Badge tone={TONES[role(node)]}>{role(node)}</Badge>{" "}
-          <Text of={shard.failed?.find((one) => one.node_id === node)?.reason ?? ""} />
+          <Prose of={shard.failed?.find((one) => one.node_id === node)?.reason ?? ""} />
         </>
       ),
     },
