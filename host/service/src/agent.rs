@@ -86,7 +86,7 @@ impl NodeAgent {
             &Trials::new(layers, &leaderships),
             &zones,
             &cuts,
-            &Inspector::new(layers),
+            &Inspector::new(layers, &leaderships),
             &Recorder::new(layers),
             &history,
             &locks,
