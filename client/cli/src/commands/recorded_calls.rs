@@ -172,7 +172,7 @@ fn text_of(call: &RecordedCall, file: Option<&Path>, whole_backtrace: bool) -> S
     ];
     let mut text = Vec::from_iter(cells.into_iter().filter(|cell| !cell.is_empty())).join("  ");
     for frame in call.backtrace.iter().take(if whole_backtrace { usize::MAX } else { 1 }) {
-        text.push_str("\n    at ");
+        text.push_str("\n    ");
         text.push_str(&escape(frame));
     }
     if !call.why_no_record.is_empty() {
@@ -210,7 +210,7 @@ mod tests {
             method: "checkout".to_owned(),
             plugin: "shop 1.5.0".to_owned(),
             fault: "index out\nof bounds".to_owned(),
-            backtrace: vec!["shop::total".to_owned(), "shop::checkout".to_owned()],
+            backtrace: vec!["at shop::total".to_owned(), "at shop::checkout".to_owned()],
             record: "secret".to_owned(),
         });
         let file = Some(Path::new("faults/1.record"));
