@@ -44,7 +44,8 @@ impl Admin {
         self.once(to.request(keyspace), grant).await
     }
 
-    /// Removes a grant, if it exists, and returns the others. Messages that need it wait in their outbox.
+    /// Removes a grant and returns the others. Messages that need it wait in their outbox.
+    /// A grant that does not exist is an error.
     /// The result's `confirmation` names the nodes that were not reached.
     pub async fn revoke(&self, keyspace: &str, to: Grantee) -> Result<Grants> {
         let revoke = |channel, request| async move { admin(channel).revoke(request).await };

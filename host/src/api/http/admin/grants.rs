@@ -96,8 +96,8 @@ async fn grant(State(admin): AtAdmin, InPath(named): InPath<Grant>, _: Wait) -> 
     Ok(listed(set_grant(&admin, &named.into_request(), true).await?))
 }
 
-/// Removes a grant, if it exists. Messages that need it wait in their outbox. The answer says which nodes
-/// have confirmed that.
+/// Removes a grant. Messages that need it wait in their outbox. The answer says which nodes
+/// have confirmed that. A grant that does not exist is an error.
 #[utoipa::path(
     delete, path = "/admin/keyspace/{name}/grants/{kind}/{to}", tag = "admin",
     params(Grant, Wait),

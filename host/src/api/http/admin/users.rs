@@ -107,7 +107,10 @@ async fn grant_roles(
     Ok(changed(users::set_roles(&admin, roles.into_request(name), true).await?))
 }
 
-/// Removes those of the roles, certificate names and home that a user has.
+/// Removes roles, certificate names and the home from a user.
+///
+/// The request is refused, and changes nothing, if the user lacks one of them, or keeps a wider role that
+/// covers one.
 #[utoipa::path(
     post, path = "/admin/user/{name}/revoke", tag = "admin",
     params(("name" = String, Path)), request_body = RoleChange,
