@@ -18,13 +18,16 @@ use raft_kv_tests::{
 const PAGE_WITHIN: Duration = Duration::from_secs(120);
 
 /// The pages whose `console` blocks are only parsed, with the reason.
-const ONLY_PARSED: [(&str, &str); 10] = [
+const ONLY_PARSED: [(&str, &str); 13] = [
     ("docs/start/node.md", "needs Node.js; tools/readme.rs runs it"),
     ("docs/start/object.md", "likewise"),
     ("docs/start/application.md", "likewise"),
     ("docs/shadow.md", "likewise"),
     ("docs/debugging.md", "likewise"),
+    ("docs/workflows.md", "likewise"),
     ("docs/write-a-plugin.md", "needs a compiler for wasm32; tools/readme.rs runs it"),
+    ("docs/live-plugins.md", "likewise"),
+    ("docs/objects.md", "likewise"),
     ("plugins/counter/README.md", "needs a node with this plugin, and so a compiler for wasm32"),
     ("plugins/ledger/README.md", "its output has times; plugins/README.md runs this plugin"),
     ("plugins/lock/README.md", "likewise"),

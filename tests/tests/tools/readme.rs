@@ -16,15 +16,22 @@ const WITHIN: Duration = Duration::from_secs(900);
 #[test]
 #[ignore = "needs other tools: make test-tools"]
 fn the_plugin_of_the_readme_is_measured_called_with_grpcurl_and_swapped() {
+    let mut steps = ["README.md", "docs/objects.md"].map(|path| Page::read(path).steps());
+    // The README's project takes the place of the second one, so the SDK is compiled once.
+    assert_eq!(steps[1][0].command, "raft-kv-plugin new counter && cd counter");
+    steps[1][0].command = r#"sed -i 's/^name = "visits"/name = "counter"/' Cargo.toml"#.to_owned();
+    let steps: Vec<Step> = steps.into_iter().flatten().collect();
     let node = Node::start();
-    run(&Page::read("README.md").steps(), node.address(), WITHIN);
+    run(&steps, node.address(), WITHIN);
 }
 
 #[test]
 #[ignore = "needs other tools: make test-tools"]
 fn the_tutorial_deploys_upgrades_and_rolls_back_seat_booking() {
+    let pages = ["docs/write-a-plugin.md", "docs/live-plugins.md"].map(Page::read);
+    let steps: Vec<Step> = pages.iter().flat_map(Page::steps).collect();
     let node = Node::start();
-    run(&Page::read("docs/write-a-plugin.md").steps(), node.address(), WITHIN);
+    run(&steps, node.address(), WITHIN);
 }
 
 #[test]
@@ -70,6 +77,20 @@ fn the_tutorial_for_newcomers_serves_the_chat_to_an_end_user() {
     let mut steps = Page::parse(path, &text).steps();
     let built = "grep -qE 'serving the page|not built|not swapped' $log";
     in_another_terminal(&mut steps, "raft-kv-plugin dev", "--port 5001 --page-port 5002", built);
+    let port = ReservedPort::take();
+    run(&steps, port.address(), WITHIN);
+}
+
+#[test]
+#[ignore = "needs other tools: make test-tools"]
+fn the_page_on_workflows_charges_for_an_order_and_ships_it() {
+    // `run` replaces the ports from 5001 on with free ones.
+    let path = "docs/workflows.md";
+    let text = fs::read_to_string(workspace().join(path)).unwrap().replace("9000", "5002");
+    let mut steps = Page::parse(path, &text).steps();
+    let dev = "raft-kv-plugin dev --endpoint payments=http://127.0.0.1:5002";
+    let built = "grep -qE 'serving keyspace|not built|not swapped' $log";
+    in_another_terminal(&mut steps, dev, "--port 5001", built);
     let port = ReservedPort::take();
     run(&steps, port.address(), WITHIN);
 }
