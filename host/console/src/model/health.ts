@@ -223,7 +223,7 @@ function* ofOperations(rates: Rates | undefined, deployments: Deployment[]): Gen
   const share = Math.min(1, rates.cluster.failures / rates.cluster.total);
   if (share <= FAILURE_SHARE) return;
   const detail = `Causes: ${some(causes.map(([cause]) => cause.replaceAll("_", " ")))}.`;
-  yield { tone: "warn", title: `${percent(share)} of the latest operations failed`, detail, link: link(["shards"]) };
+  yield { tone: "warn", title: `${percent(share)} of the latest requests failed`, detail, link: link(["shards"]) };
 }
 
 /** `error` is that of the latest reading. An earlier view then says nothing about the present. */

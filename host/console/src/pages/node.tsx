@@ -108,7 +108,7 @@ function Charts({ samples }: { samples: Sample[] }) {
       <div class="columns">
         <Chart title="CPU" history={samples} series={[line("Of one core", "cpu_cores")]} format={percent} floor={0.1} />
         <Chart title="Memory" history={samples} series={[line("Resident", "memory_bytes")]} format={size} isBytes />
-        <Chart title="Operations a second" history={samples} series={operations} format={amount} />
+        <Chart title="Requests a second" history={samples} series={operations} format={amount} />
         <Chart title="Latency" history={samples} series={[line("p99", "p99_ms", COLOURS[2])]} format={millis} />
         <Chart title="Disk" history={samples} series={[line("Free", "disk_free_bytes")]} format={size} isBytes />
         <Chart

@@ -64,18 +64,18 @@ export function Overview({ view }: { view: View }) {
         >
           {degraded ? `${count(degraded)} degraded` : `in ${plural(view.keyspaces.length, "keyspace")}`}
         </Stat>
-        <Stat tone={failed > FAILURE_SHARE ? "bad" : undefined} label="Operations a second" value={amount(load?.total)}>
+        <Stat tone={failed > FAILURE_SHARE ? "bad" : undefined} label="Requests a second" value={amount(load?.total)}>
           {load?.total ? `${percent(failed)} failed` : !load ? "measuring…" : hasLost ? "none answered" : "idle"}
         </Stat>
         <Stat label="Latency, p99" value={millis(load?.latency(0.99))}>
-          {load?.total ? `median ${millis(load.latency(0.5))}` : "no operations"}
+          {load?.total ? `median ${millis(load.latency(0.5))}` : "no requests"}
         </Stat>
         <Stat label="Disk used" value={size(sum(up.map((node) => node.disk_usage_bytes)))}>
           least free: {size(Math.min(...up.map((node) => node.disk_free_bytes)))}
         </Stat>
       </div>
       <div class="columns">
-        <Chart title="Operations a second" history={history} series={THROUGHPUT} format={amount} />
+        <Chart title="Requests a second" history={history} series={THROUGHPUT} format={amount} />
         <Chart title="Latency" history={history} series={LATENCY} format={millis} />
       </div>
       <Card title="Nodes">
@@ -105,11 +105,7 @@ function Health({ view }: { view: View }) {
       <header>
         <h2 aria-live="polite">{word}</h2>
         {tone === "good" && <span>All nodes are up, and all shards serve.</span>}
-        {error && (
-          <span>
-            At {clock(view.at)} the cluster was {verdict({ view }).word.toLowerCase()}.
-          </span>
-        )}
+        {error && <span>The present state is unknown. The last reading was at {clock(view.at)}.</span>}
         {running > 0 && <a href={link(["operations"])}>{plural(running, "operation")} under way</a>}
       </header>
       {problems.length > 0 && (
@@ -166,7 +162,7 @@ function nodeColumns({ cluster, rates, lag, activity }: View): Column<Node>[] {
     { title: "Address", cell: (node) => <Text of={node.address} /> },
     figure("Replicas", (node) => node.replicas),
     figure("Leads", (node) => node.leaders),
-    figure("Ops/s received", (node) => rates?.nodes.get(node.node_id)?.total, amount),
+    figure("Requests/s received", (node) => rates?.nodes.get(node.node_id)?.total, amount),
     figure("p99", (node) => rates?.nodes.get(node.node_id)?.latency(0.99), millis),
     figure("Lag", (node) => lag.get(node.node_id)),
     { title: "Disk", cell: disk, sort: (node) => node.disk_usage_bytes },

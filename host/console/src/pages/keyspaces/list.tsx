@@ -40,13 +40,13 @@ export function Keyspaces({ me, view }: { me: Whoami; view?: View }) {
   const bytes = (one: Keyspace): number => sum(shardsOf(one).map(dataBytes));
   const [busiest, largest] = [max(view.keyspaces.map(load)), max(view.keyspaces.map(bytes))];
   const quotas = ({ max_bytes, max_rate }: Keyspace): string =>
-    [max_bytes && size(max_bytes), max_rate && `${amount(max_rate)} ops/s`].filter(Boolean).join(", ") || "none";
+    [max_bytes && size(max_bytes), max_rate && `${amount(max_rate)} requests/s`].filter(Boolean).join(", ") || "none";
   const columns: Column<Keyspace>[] = [
     { title: "Keyspace", cell: ({ keyspace }) => nameLink(keyspace), sort: ({ keyspace }) => keyspace },
     { title: "State", cell: (one) => <State of={one} shards={shardsOf(one)} /> },
     { title: "Plugin", cell: (one) => <Text of={versionsOf(one)} />, sort: versionsOf },
     {
-      title: "Ops/s",
+      title: "Requests/s",
       sort: load,
       cell: (one) => <Meter share={load(one) / busiest}>{amount(view.rates && load(one))}</Meter>,
     },

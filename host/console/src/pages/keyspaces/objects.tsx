@@ -1,5 +1,6 @@
 /** A keyspace's objects, and the state of one of them. */
 
+import { Fragment } from "preact";
 import { useState } from "preact/hooks";
 import { ApiError, json, path, text } from "../../api/http";
 import { PAGE_ROWS, keyHeader, rangeHeaders } from "../../api/keys";
@@ -51,13 +52,13 @@ export function Objects({ keyspace, type, description, chosen }: Props) {
   return (
     <div class="master">
       <List keyspace={keyspace} type={type} chosen={chosen} />
-      <div class={`stack ${chosen ? "chosen" : ""}`} key={chosen}>
+      <div class={`stack ${chosen ? "chosen" : ""}`}>
         {chosen ? (
-          <>
+          <Fragment key={chosen}>
             <Methods keyspace={keyspace} type={type} object={chosen} description={description} />
             <ObjectState keyspace={keyspace} type={title} object={chosen} />
             {isAdminOf(keyspace) && <Log keyspace={keyspace} object={{ type, key: chosen }} />}
-          </>
+          </Fragment>
         ) : (
           <Card title={<Text of={title} />}>
             <Empty title="Choose an object, or open a new key">

@@ -72,7 +72,7 @@ export function Activate({ view, ...given }: { view: View; plugin: PluginName; k
           onChange={setCanary}
           options={[
             ["", "None"],
-            ...names.map((name): [string, string] => [name, `${name} (${amount(load(name))} ops/s)`]),
+            ...names.map((name): [string, string] => [name, `${name} (${amount(load(name))} requests/s)`]),
           ]}
           hint="It switches first, and is rolled back if it fails or gets no requests."
         />

@@ -60,7 +60,7 @@ function deploymentColumns(view: View): Column<Deployment>[] {
       cell: (one) => <Badge tone={deploymentState(one) === "working" ? "good" : "bad"}>{deploymentState(one)}</Badge>,
     },
     { title: "Shards", kind: "number", cell: ({ runs }) => count(runs.length), sort: ({ runs }) => runs.length },
-    { title: "Ops/s", kind: "number", cell: (one) => amount(view.rates && load(one)), sort: load },
+    { title: "Requests/s", kind: "number", cell: (one) => amount(view.rates && load(one)), sort: load },
     {
       title: "Faults",
       kind: "number",

@@ -122,11 +122,11 @@ export function SwitchDialog(props: Props) {
         </section>
       )}
       {breaks.length > 0 && (
-        <Breaks of={breaks}>Nothing has changed yet. This switch can break callers or lose data.</Breaks>
+        <Breaks of={breaks}>Nothing has changed yet. This change can break callers or lose data.</Breaks>
       )}
-      {isRefused && <Notice tone="bad">Nothing has changed: a shard refuses this switch.</Notice>}
+      {isRefused && <Notice tone="bad">Nothing has changed: a shard refuses to switch.</Notice>}
       {isPartial && (
-        <Notice tone="warn">The dry run did not check all rows. The others may not survive this switch.</Notice>
+        <Notice tone="warn">The dry run did not check all rows. The others may not survive this change.</Notice>
       )}
       {needsConsent && (
         <Check
@@ -146,7 +146,7 @@ function Merges({ keyspace }: { keyspace: string }) {
     <Notice tone="warn">
       <span>
         Operation {id}, “<Text of={description} />
-        ”, is under way. This switch can roll that merge back. Wait for the merge, or begin it again afterwards.
+        ”, is under way. This change can roll that merge back. Wait for the merge, or begin it again afterwards.
       </span>
     </Notice>
   ));

@@ -74,7 +74,7 @@ export function Merge({ shard, view }: Props) {
   }
   const option = (one: Shard): [string, string] => [
     one.shard_id,
-    `${one.shard_id} (${sizeOf([one])}, ${amount(loadOf(view, one.shard_id))} ops/s)`,
+    `${one.shard_id} (${sizeOf([one])}, ${amount(loadOf(view, one.shard_id))} requests/s)`,
   ];
   return (
     <OperationDialog

@@ -11,7 +11,7 @@ import type { Column } from "../../ui/table";
 import { Text } from "../../ui/text";
 import { openSplit, whyNoSplit } from "./actions";
 
-/** A shard is hot with this many operations a second, and this multiple of the other shards' mean. */
+/** A shard is hot with this many requests a second, and this multiple of the other shards' mean. */
 const HOT_RATE = 10;
 const HOT_FACTOR = 3;
 
@@ -71,7 +71,7 @@ export function shardColumns(view: View): Column<Shard>[] {
       sort: (shard) => Number(isUnwell(shard, view.cluster)),
     },
     {
-      title: "Ops/s",
+      title: "Requests/s",
       sort: load,
       cell: (shard) => (
         <Meter share={load(shard) / busiest} tone={isHot(shard) ? "warn" : "info"}>

@@ -69,7 +69,7 @@ export function Shards({ view }: { view: View }) {
           rows={rows}
           columns={shardColumns(view)}
           keyOf={(shard) => shard.shard_id}
-          sortedBy="Ops/s"
+          sortedBy="Requests/s"
           empty={<Empty title="No shard matches">Change the filters above.</Empty>}
         />
       </Card>
@@ -108,7 +108,7 @@ function Placement({ view }: { view: View }) {
       href={link(["shards", shard.shard_id])}
       tabIndex={-1}
       class={`tile shade-${Math.ceil((SHADES * weight(shard)) / heaviest) || 0} ${shard.leader === node ? "leads" : ""}`}
-      title={`${shard.shard_id}: ${amount(load(shard))} ops/s, ${sizeOf([shard])}`}
+      title={`${shard.shard_id}: ${amount(load(shard))} requests/s, ${sizeOf([shard])}`}
     >
       {density === "named" && <span class="line">{shard.shard_id}</span>}
     </a>
@@ -135,7 +135,7 @@ function Placement({ view }: { view: View }) {
     { title: "Has", kind: "number", cell: ({ held }) => count(held.length) },
     { title: "Size", kind: "number", cell: ({ held }) => sizeOf(held) },
     { title: "Leads", kind: "number", cell: ({ led }) => count(led.length) },
-    { title: "Ops/s led", kind: "number", cell: ({ led }) => amount(sum(led.map(load))) },
+    { title: "Requests/s led", kind: "number", cell: ({ led }) => amount(sum(led.map(load))) },
   ];
   const choice = (
     <div class="row inline">

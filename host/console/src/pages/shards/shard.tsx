@@ -56,7 +56,7 @@ export function ShardPage({ name, view }: { name: string; view: View }) {
         </Notice>
       )}
       <div class="stats">
-        <Stat label="Operations a second" value={amount(load)}>
+        <Stat label="Requests a second" value={amount(load)}>
           {load
             ? `${percent(Math.min(1, load / view.rates!.cluster.total))} of the cluster's`
             : cannotServe(shard)
@@ -74,7 +74,7 @@ export function ShardPage({ name, view }: { name: string; view: View }) {
         </Stat>
       </div>
       <Chart
-        title="Operations a second"
+        title="Requests a second"
         history={view.history}
         series={[{ label: name, colour: COLOURS[0]!, isFilled: true, value }]}
         format={amount}
