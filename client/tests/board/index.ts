@@ -1,6 +1,6 @@
 // The plugin that the Python and TypeScript clients and the console are tested with.
 
-import { Conflict, type Cx, type Int, type Workflow, seconds } from "raftkv-plugin";
+import { Cancelled, Conflict, type Cx, type Int, type Workflow, seconds } from "raftkv-plugin";
 
 class TooHigh extends Conflict {}
 
@@ -38,6 +38,15 @@ export default class Board {
   /** Adds the amount, and takes it back unless a verdict comes. */
   static async review(wf: Workflow, amount: Int): Promise<string> {
     if (wf.name === "long") await Promise.all(Array.from({ length: 450 }, () => wf.sleep(0)));
+    if (wf.name === "shielded") await wf.shield(() => wf.sleep(seconds(3600)));
+    if (wf.name === "caught") {
+      try {
+        return await wf.signal<string>("verdict");
+      } catch (error) {
+        if (error instanceof Cancelled) return "it was caught";
+        throw error;
+      }
+    }
     await wf.to(Board, wf.key).add(amount);
     if (wf.name === "buggy") throw new TypeError("a <b>bug</b>");
     try {

@@ -43,6 +43,25 @@ export function accessTests() {
     assert.equal(await region(page, "Health").count(), 0);
   });
 
+  test("the next user of a tab sees nothing of the last one's", async (t) => {
+    const page = await visit(t, "overview", { user: "departed" });
+    await region(page, "Health").waitFor();
+    await cluster.cli("user remove departed");
+    await sees(page.getByRole("alert"), "The token was refused");
+    // The new user's first reading never comes.
+    await page.route("**/admin/cluster", () => {});
+    await signIn(page, cluster.tokens.watcher);
+    await sees(page.getByRole("complementary"), "watcher at");
+    assert.equal(await page.getByRole("main").innerText(), "Loading…");
+  });
+
+  test("a revoked role disables its buttons on an open page", async (t) => {
+    const split = button(await visit(t, "shards", { user: "demoted" }), "Split shard_0");
+    assert.ok(await split.isEnabled());
+    await cluster.cli("user revoke demoted --admin");
+    await split.and(split.page().locator("[aria-disabled=true]")).waitFor();
+  });
+
   test("an admin sees the replicated users, with their prefixes as text", async (t) => {
     await cluster.cli("user add listed --read <b>/ --auth-file listed.toml");
     await cluster.cli("user import listed.toml");
@@ -127,7 +146,7 @@ export function accessTests() {
     const page = await visit(t, "overview", { user: null });
     await page.clock.install();
     await signIn(page, cluster.tokens.root);
-    await sees(page.getByRole("group", { name: "Operations a second" }), /idle|failed/);
+    await sees(page.getByRole("group", { name: "Requests a second" }), /idle|failed/);
     await page.evaluate(() => {
       const original = fetch;
       window.readings = 0;

@@ -63,6 +63,34 @@ export function browseTests() {
     await cluster.cli("plugin activate queue 0.1.6 --keyspace post");
   });
 
+  test("a message is sent from the list of queues, and from the example of a call", async (t) => {
+    const post = await create(t, "letters", "queue", { slots: 1 });
+    const page = await visit(t, "keyspaces/letters");
+    const dialog = page.getByRole("dialog");
+    await button(page, "Send…").click();
+    await dialog.getByLabel("Queue").fill("a");
+    await dialog.getByLabel("Body").fill('say "hi"');
+    await button(dialog, "Send").click();
+    await sees(region(page, "Outcome"), "was sent to the queue a");
+    await row(page, /^a1/).waitFor();
+    await screenshot(page, "sent");
+
+    await go(page, "Call");
+    await button(page, "A command").click();
+    await button(page, "Run command").click();
+    await sees(page.getByRole("status", { name: "Answer" }), '"id"');
+    const { messages } = await post("query/a", { op: "peek" });
+    assert.deepEqual(
+      messages.map(({ body }) => body),
+      ['say "hi"', "hello"],
+    );
+
+    await page.getByLabel("Send it as a command").uncheck();
+    await button(page, "Run query").click();
+    await sees(page.getByRole("alert"), "Send it as a command");
+    assert.doesNotMatch(await page.getByRole("alert").innerText(), /`/);
+  });
+
   test("the held locks of all slots are listed", async (t) => {
     const post = await create(t, "doors", "lock");
     const acquire = (lock) => post(`apply/${lock}`, { op: "acquire", lock, owner: "<b>ann</b>", ttl_ms: 3_600_000 });

@@ -4,7 +4,7 @@ import loadWabt from "wabt";
 
 const wabt = await loadWabt();
 
-export const PANIC = "<b>overdrawn</b>\x1b[31m";
+export const PANIC = "<b>overdrawn</b>\x1b[31m\n    at <i>pay</i>\n    at echo";
 
 const argument = (name, required, schema) => ({ name, required, schema });
 const INTERFACE = {

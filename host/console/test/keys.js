@@ -169,6 +169,69 @@ export function keyTests() {
     assert.equal(`${await valueOf(path)}`, "mine");
   });
 
+  test("a deletion or a new TTL that meets a conflict never writes the old value back", async (t) => {
+    await cluster.json("PUT /kv/contested", "old");
+    const page = await visit(t, "keyspaces/default?prefix=contested");
+    const dialog = page.getByRole("dialog");
+    await button(page, "contested").click();
+    await button(dialog, "Delete…").click();
+    await cluster.json("PUT /kv/contested", "second");
+    await button(dialog, "Delete").click();
+    await sees(dialog.locator("pre"), "second");
+    assert.deepEqual(await dialog.getByRole("button").allInnerTexts(), ["Cancel", "Delete anyway"]);
+
+    await button(dialog, "Cancel").click();
+    assert.equal(await page.getByLabel("Value").inputValue(), "second");
+    await page.getByLabel("Time to live").fill("1h");
+    await cluster.json("PUT /kv/contested", "third");
+    await button(dialog, "Set its time to live").click();
+    await sees(dialog.locator("pre"), "third");
+    await submit(page, "Set its time to live");
+    assert.equal(`${await valueOf("/kv/contested")}`, "third");
+  });
+
+  test("a list has a time, and drops what a dialog has found to be out of date", async (t) => {
+    for (const key of ["changed", "gone"]) await cluster.json(`PUT /kv/dated/${key}`, "old");
+    const page = await visit(t, "keyspaces/default?prefix=dated/");
+    await button(page, "dated/gone").waitFor();
+    await cluster.json("DELETE /kv/dated/gone");
+    await button(page, "dated/gone").click();
+    await sees(page.getByRole("dialog"), "has been deleted");
+    await submit(page, "Close");
+    await button(page, "dated/gone").waitFor({ state: "detached" });
+
+    await button(page, "dated/changed").click();
+    await page.getByLabel("Value").fill("mine");
+    await cluster.json("PUT /kv/dated/changed", "theirs");
+    await button(page, "Save").click();
+    await button(page, "Overwrite").waitFor();
+    await submit(page, "Cancel");
+    await row(page, "theirs").waitFor();
+
+    await sees(page, /^As of \d\d:\d\d:\d\d/);
+    await cluster.json("PUT /kv/dated/far?ttl=99999999999d", "v");
+    await button(page, "Reload").click();
+    await row(page, /far.*after the year 9999/).waitFor();
+  });
+
+  test("a key outside the list is confirmed, and a wrong TTL is refused in the form's words", async (t) => {
+    const page = await visit(t, "keyspaces/default?prefix=inside/");
+    const dialog = page.getByRole("dialog");
+    await button(page, "New key…").click();
+    await dialog.getByLabel("Key", { exact: true }).fill("outside");
+    for (const [ttl, refusal] of [
+      ["99999999999d", "Time to live: at most 36500d"],
+      ["0s", "Time to live has to be above 0"],
+    ]) {
+      await page.getByLabel("Time to live").fill(ttl);
+      await button(dialog, "Save").click();
+      await sees(dialog.getByRole("alert"), refusal);
+    }
+    await page.getByLabel("Time to live").fill("1h");
+    await submit(page);
+    await sees(region(page, "Outcome"), "The key outside was saved.");
+  });
+
   test("a second Enter or click does not overwrite a key", async (t) => {
     await cluster.json("PUT /kv/taken", "precious");
     const page = await visit(t, "keyspaces/default");

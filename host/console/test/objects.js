@@ -4,7 +4,20 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { echoModule } from "./echo.js";
-import { button, cluster, counting, loseAnswer, region, row, screenshot, secondClick, sees, visit } from "./support.js";
+import {
+  PHONE,
+  button,
+  cluster,
+  counting,
+  loseAnswer,
+  region,
+  row,
+  screenshot,
+  secondClick,
+  sees,
+  until,
+  visit,
+} from "./support.js";
 
 const answer = (page) => page.getByRole("status", { name: "Answer" }).locator("pre").innerText();
 
@@ -73,6 +86,26 @@ export function objectTests() {
       await page.getByLabel("If note is empty").selectOption(json);
       await button(page, "Run command").click();
       await sees(page.getByRole("status", { name: "Answer" }), `"note": ${json}`);
+    }
+  });
+
+  test("the last object of a long list opens in view, also on a phone", async (t) => {
+    await cluster.json("POST /admin/plugin", readFileSync(process.env.BOARD));
+    await cluster.json("POST /admin/keyspace", { keyspace: "many", plugin: "board", slots: 1 });
+    t.after(() => cluster.cli("keyspace delete many --force"));
+    const add = (_, number) => cluster.json(`POST /ks/many/objects/show${10 + number}/add`, { amount: 1 });
+    await Promise.all(Array.from({ length: 48 }, add));
+    const page = await visit(t, "keyspaces/many");
+    for (const [name, size] of Object.entries({ show57: page.viewportSize(), show56: PHONE })) {
+      await page.setViewportSize(size);
+      await page.getByRole("link", { name }).click();
+      const method = region(page, name).getByLabel("Method");
+      await until(`the form of ${name} to be in view`, async () => {
+        const { y, height } = await method.boundingBox();
+        return y >= 0 && y + height <= size.height;
+      });
+      assert.ok(size === PHONE || (await region(page, "Objects").evaluate((list) => list.scrollTop > 0)));
+      await screenshot(page, name, ["light"]);
     }
   });
 

@@ -3,9 +3,8 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { after, before, test } from "node:test";
-import { cluster, region, row, screenshot, sees, until, visit } from "./support.js";
+import { PHONE, cluster, region, row, screenshot, sees, until, visit } from "./support.js";
 
-const PHONE = { width: 390, height: 800 };
 const PLUGINS = ["kv", "queue", "lock", "etcd", "board"];
 /** Each page about the cluster, with what it says itself when two of three nodes are down. */
 const CLUSTER_PAGES = {

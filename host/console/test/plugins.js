@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { echoModule } from "./echo.js";
-import { button, carryOut, cluster, region, row, screenshot, sees, visit } from "./support.js";
+import { button, carryOut, cluster, editCluster, region, row, screenshot, sees, visit } from "./support.js";
 
 const SHOWN_PANIC = "<b>overdrawn</b>\\x1b[31m";
 
@@ -22,15 +22,6 @@ async function upload(page, buffer) {
   await page
     .getByLabel("Module", { exact: true })
     .setInputFiles({ name: "echo.wasm", mimeType: "application/wasm", buffer });
-}
-
-/** Changes the cluster as the page reads it. */
-async function editCluster(page, edit) {
-  await page.route("**/admin/cluster*", async (route) => {
-    const json = await (await route.fetch()).json();
-    edit(json);
-    await route.fulfill({ json });
-  });
 }
 
 export function pluginTests() {
@@ -113,9 +104,37 @@ export function pluginTests() {
       shards: ["heavy.0"],
       fuel: 1_000_000_000,
     });
+    await sees(page, "echo 1.5.0 on 2 shards");
     await activate("echo 1.3.0");
-    await carryOut(page, "Activate");
+    await carryOut(page, "Downgrade");
     assert.deepEqual(await limitsOf("1.3.0"), [limits, limits]);
+  });
+
+  test("an activation proposes the highest version, and a downgrade is named and can be reversed", async (t) => {
+    const module = (version) => echoModule(version, { plugin: "aged" });
+    for (const version of ["0.10.0", "0.9.0", "0.10.0-rc.1", "0.2.0"])
+      await cluster.json("POST /admin/plugin", module(version));
+    await cluster.json("POST /admin/keyspace", { keyspace: "aged", plugin: "aged", version: "0.9.0", slots: 1 });
+    t.after(() => cluster.cli("keyspace delete aged --force"));
+    const page = await visit(t, "plugins/aged");
+    const dialog = page.getByRole("dialog");
+    const version = dialog.getByLabel("Version");
+    await button(page, "Activate…").click();
+    assert.equal(await version.locator("option:checked").textContent(), "aged 0.10.0");
+    await version.selectOption({ label: "aged 0.2.0" });
+    await sees(dialog, "aged 0.2.0 is older than aged 0.9.0, which runs now.");
+    await button(dialog, "Dry run").click();
+    await sees(dialog, "No migration has rows to convert");
+    await carryOut(page, "Downgrade");
+    await button(page, "Activate 0.9.0 again…").click();
+    await carryOut(page, "Activate");
+    assert.deepEqual(await versionsIn("aged"), ["0.9.0"]);
+
+    await sees(page, "aged 0.9.0 on 1 shard");
+    await page.getByRole("heading").getByRole("link", { name: "Plugins" }).click();
+    await button(page, "Upload…").click();
+    await upload(dialog, module("0.9.0"));
+    await carryOut(page, "Upload", "runs it on 1 shard");
   });
 
   test("a switch with breaks names them, and waits until they are accepted", async (t) => {
@@ -207,7 +226,9 @@ export function pluginTests() {
     await region(page, "Health").getByRole("link", { name: "echo 2.1.0 fails in orders" }).click();
     await row(region(page, "Versions by shard"), /orders.0\s*echo 2.1.0\s*echo 2.0.0/).waitFor();
     await row(region(page, "Log"), SHOWN_PANIC).first().waitFor();
-    assert.equal(await page.locator("main td b").count(), 0);
+    assert.equal(await page.locator("main td :is(b, i)").count(), 0);
+    const message = await row(region(page, "Log"), SHOWN_PANIC).first().locator("td").last().innerText();
+    assert.ok(message.includes(`${SHOWN_PANIC}\n    at <i>pay</i>\n    at echo`), message);
     await screenshot(page, "plugin");
     await page.getByRole("heading").getByRole("link", { name: "Plugins" }).click();
     await row(region(page, "Modules"), /echo 2.1.0.*100 % panic/).waitFor();

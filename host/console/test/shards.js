@@ -2,7 +2,20 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { button, carryOut, cluster, go, region, row, screenshot, sees, until, visit } from "./support.js";
+import {
+  PHONE,
+  button,
+  carryOut,
+  cluster,
+  editCluster,
+  go,
+  region,
+  row,
+  screenshot,
+  sees,
+  until,
+  visit,
+} from "./support.js";
 
 const shard = (name) => cluster.json(`GET /admin/shard/${name}`);
 
@@ -79,11 +92,55 @@ export function shardTests() {
     await button(page, "Merge…").click();
     await page.getByLabel("Into").selectOption("shard_0");
     await carryOut(page, "Merge");
-    await sees(page, "There is no such shard");
+    await sees(page, "This shard has been merged");
     await go(page, "Operations");
     await region(page, "Running and recent").waitFor();
     assert.equal(await row(page, /merge .*guest/).count(), 1);
     await screenshot(page, "operations");
+  });
+
+  test("a leader transfer warns of the balancer, and leaves a trace", async (t) => {
+    const page = await visit(t, "shards/shard_1");
+    // A real balancer would change the other tests' shards.
+    await editCluster(page, (json) => (json.balancer = true));
+    await page.reload();
+    const follower = row(region(page, "Replicas"), "follower").first();
+    const [from, to] = [(await shard("shard_1")).leader, await follower.locator("td").first().innerText()];
+    await button(follower, "Make leader…").click();
+    await sees(page.getByRole("dialog"), "The balancer is on, and may transfer the leadership again");
+    await button(page, "Transfer").click();
+    await sees(region(page, "Outcome"), `${to} has taken over as the leader of shard_1`);
+    await page.unrouteAll({ behavior: "ignoreErrors" });
+    await row(region(await visit(t, "operations"), "Leader transfers"), `shard_1${from}${to}`).waitFor();
+  });
+
+  test("a shard has only its own changes, merges back by default, and then leads to the target", async (t) => {
+    const name = "n".repeat(64);
+    const splitFrom = (parent) => cluster.json(`POST /admin/shard/${parent}/split`, { new_shards: [parent, name] });
+    await splitFrom("shard_2");
+    await cluster.json("POST /admin/shard/merge", { sources: [name, "shard_2"], target: "shard_2" });
+    await splitFrom("shard_3");
+    const page = await visit(t, `shards/${name}`);
+    await row(region(page, "Changes"), "split shard_3").waitFor();
+    assert.equal(await row(region(page, "Changes"), /./).count(), 1);
+
+    await go(page, "Shards");
+    await page.setViewportSize(PHONE);
+    await page.locator(".tile", { hasText: name }).first().waitFor();
+    const overflowing = (tiles) => tiles.filter((one) => one.getBoundingClientRect().right > innerWidth).length;
+    assert.equal(await page.locator(".tile, .tile *").evaluateAll(overflowing), 0);
+    await page.goBack();
+    await button(page, "Split…").click();
+    await page.getByLabel("Name of the new shard").fill(name);
+    await button(page, "Split").click();
+    await sees(page.getByRole("alert"), "Name of the new shard has to differ");
+    await button(page, "Cancel").click();
+
+    await button(page, "Merge…").click();
+    assert.equal(await page.getByLabel("Into").inputValue(), "shard_3");
+    await carryOut(page, "Merge");
+    await page.locator(".empty").getByRole("link", { name: "shard_3" }).click();
+    await row(region(page, "Changes"), `merge ${name}`).waitFor();
   });
 
   test("a thousand shards are paged, filtered and drawn with a bounded number of elements", async (t) => {

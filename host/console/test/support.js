@@ -12,12 +12,15 @@ import { chromium } from "playwright-core";
 
 /** For a busy machine. */
 export const PATIENCE_MS = 60_000;
+export const PHONE = { width: 390, height: 800 };
 const USERS = {
   root: "--admin",
   watcher: "--monitor",
   shop: "--write orders/ --read prices/",
   leaver: "--monitor",
   reader: "--read=",
+  departed: "--admin",
+  demoted: "--admin --monitor",
 };
 
 const program = (name) => join(process.env.PROGRAMS, name);
@@ -193,6 +196,15 @@ export const region = (page, name) => page.getByRole("region", { name, exact: ty
 export const row = (scope, hasText) => scope.locator("tbody tr").filter({ hasText });
 export const sees = (scope, text) => scope.getByText(text).first().waitFor();
 export const go = (page, name) => page.getByRole("navigation").getByRole("link", { name }).click();
+
+/** Changes the cluster as the page reads it. */
+export async function editCluster(page, edit) {
+  await page.route("**/admin/cluster*", async (route) => {
+    const json = await (await route.fetch()).json();
+    edit(json);
+    await route.fulfill({ json });
+  });
+}
 
 /** The next matching request takes effect, and its answer is lost. */
 export const loseAnswer = (page, url) =>

@@ -43,6 +43,37 @@ export function workflowTests() {
     await sees(page, "No runs found");
   });
 
+  test("a cancelled run says what it waits for, and the list keeps its filter", async (t) => {
+    await cluster.json("POST /admin/plugin", readFileSync(process.env.BOARD));
+    await cluster.json("POST /admin/keyspace", { keyspace: "shields", plugin: "board", slots: 1 });
+    t.after(() => cluster.cli("keyspace delete shields --force"));
+    for (const name of ["shielded", "caught"]) await cluster.json("POST /ks/shields/objects/hall/begin", { name });
+    const page = await visit(t, "keyspaces/shields/workflows");
+    const cancel = async (name) => {
+      await page.getByRole("link", { name, exact: true }).click();
+      await sees(region(page, "Steps"), "waiting");
+      await button(page, "Cancel run…").click();
+      await button(page, "Stop the run").click();
+    };
+    await page.getByLabel("Status").selectOption("running");
+    await cancel("shielded");
+    const notice = region(page, "Run shielded").getByRole("status");
+    await sees(notice, /^The run waits for step 1 \(sleep until /);
+    await sees(notice, "nothing is compensated");
+    await screenshot(page, "shielded");
+    await button(page, "End it at once…").click();
+    await button(page, "Stop the run").click();
+    await sees(region(page, "Run shielded"), /^cancelled$/);
+
+    await page.goBack();
+    await region(page, "Runs").waitFor();
+    assert.equal(await page.getByLabel("Status").inputValue(), "running");
+    await cancel("caught");
+    await sees(region(page, "Run caught"), "it was caught");
+    await go(page, "Workflows");
+    await sees(row(page, "caught"), /^cancelled$/);
+  });
+
   test("a held run shows its cause and is retried, and a long one has pages", async (t) => {
     await cluster.json("POST /admin/plugin", readFileSync(process.env.BOARD));
     await cluster.json("POST /admin/keyspace", { keyspace: "held", plugin: "board", slots: 4 });
