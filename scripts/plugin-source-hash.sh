@@ -14,6 +14,7 @@ if [ ! -f "$crate/Cargo.toml" ]; then
     exit 2
 fi
 
-# The plugins that ship with the node have no objects.
-find sdk/src sdk/Cargo.toml "$crate/src" "$crate/Cargo.toml" -type f ! -path 'sdk/src/object*' -print0 |
+# The plugins that ship with the node have no objects. Records and the test hosts are in no module.
+find sdk/src sdk/Cargo.toml "$crate/src" "$crate/Cargo.toml" -type f \
+    ! -path 'sdk/src/object*' ! -path 'sdk/src/record*' ! -path 'sdk/src/testing*' -print0 |
     sort -z | xargs -0 sha256sum | sha256sum | cut -d ' ' -f 1

@@ -13,8 +13,10 @@ root=$PWD
 engine=sdk/typescript/engine
 work=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 
+# Records and the test hosts are in no module.
 source_hash() {
-    find sdk/src sdk/Cargo.toml $engine/src $engine/build.rs $engine/Cargo.toml $engine/Cargo.lock -type f -print0 |
+    find sdk/src sdk/Cargo.toml $engine/src $engine/build.rs $engine/Cargo.toml $engine/Cargo.lock -type f \
+        ! -path 'sdk/src/record*' ! -path 'sdk/src/testing*' -print0 |
         sort -z | xargs -0 sha256sum | sha256sum | cut -d ' ' -f 1
 }
 
