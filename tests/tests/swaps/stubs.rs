@@ -1,13 +1,15 @@
 //! The gRPC stubs of a version that is deleted.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
-use raft_kv_tests::{Node, NodeOptions};
+use raft_kv_tests::{Node, NodeOptions, eventually};
 use serde_json::json;
 use tonic::codegen::http;
 use tower::ServiceExt;
 
-use crate::reports::says;
+use crate::reports::{says, start};
 
 /// Its query `balance` answers 500, and declares this type.
 fn bank(number: u8, result: &str) -> Vec<u8> {
@@ -64,4 +66,19 @@ async fn the_stub_of_a_deleted_version_reads_its_form_of_a_result() {
     node.kill();
     node.restart();
     assert!(has_old_field(balance(&node).await));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_version_that_never_ran_leaves_no_interface() {
+    let node = start("bank", [bank(1, "integer"), bank(2, "number")]);
+    let has_double =
+        async || balance(&node).await.windows(8).any(|value| value == 500_f64.to_le_bytes());
+    assert!(has_double().await, "the stubs of an uploaded version are served");
+    says(&node, "plugin delete bank 0.2.0", 0, "");
+    eventually(
+        "a result without the deleted version's form",
+        Duration::from_secs(30),
+        async || (!has_double().await).then_some(()),
+    )
+    .await;
 }

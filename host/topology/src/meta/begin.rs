@@ -75,6 +75,11 @@ pub(super) fn begin(
         state.expect_group();
     }
     keyspace::note_begin(state, &operation.kind, now_ms);
+    if let OperationKind::Activate(activate) = &operation.kind
+        && let Ok((plugin, _)) = state.plugin_named(&activate.terms.plugin, &activate.terms.version)
+    {
+        state.note_run(&plugin);
+    }
     match &operation.kind {
         OperationKind::Split(split) if operation.is_automatic() => {
             state.split_off.insert(split.child, split.parent);

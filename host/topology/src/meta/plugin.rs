@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message;
+use raft_kv_formats::FeatureLevel;
 
 use super::{
     begin::{conflict, invalid},
@@ -58,6 +59,9 @@ pub struct PluginEntry {
     /// The interfaces of deleted versions of this name, whose gRPC stubs are still served. Of level 6.
     #[prost(bytes = "bytes", repeated, tag = "90")]
     deleted_interfaces: Vec<Bytes>,
+    /// Whether no shard has run it and no activation of it has begun. Of level 6; false if that is unknown.
+    #[prost(bool, tag = "91")]
+    pub never_ran: bool,
 }
 
 impl PluginEntry {
@@ -100,7 +104,9 @@ impl MetaState {
                 ));
             }
             let entry = PluginEntry::held_by(description, BTreeMap::new());
-            self.plugins.insert(id, PluginEntry { uploaded_ms: now_ms, ..entry });
+            let never_ran = self.level >= FeatureLevel::DEFAULTS
+                && self.user_shards().all(|shard| shard.plugin != id && shard.previous != Some(id));
+            self.plugins.insert(id, PluginEntry { uploaded_ms: now_ms, never_ran, ..entry });
         } else if let Some(known) = self.plugins.get_mut(&id) {
             // Nodes that could not run it try again.
             is_tried_again = !std::mem::take(&mut known.refusals).is_empty();
@@ -124,6 +130,13 @@ impl MetaState {
             entry.refusals.insert(node, refusal);
         }
         Ok(*entry != before)
+    }
+
+    /// Notes that a shard runs a plugin, or may do so before meta hears of it.
+    pub(super) fn note_run(&mut self, plugin: &PluginId) {
+        if let Some(entry) = self.plugins.get_mut(plugin) {
+            entry.never_ran = false;
+        }
     }
 
     pub(super) fn retire_plugin(&mut self, retire: RetirePlugin) -> Result<bool, MetaError> {

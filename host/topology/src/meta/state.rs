@@ -228,6 +228,7 @@ impl MetaState {
         for source in &record.absorbed {
             self.end(*source, Some(group));
         }
+        self.note_run(&record.plugin);
         enter(&mut self.shards, record, released);
         true
     }

@@ -1,7 +1,7 @@
 //! Deletes a plugin's version, and keeps its interface if its gRPC stubs still need that.
 //!
 //! A request does not tell which stub has sent it. A result that lacked the stub's form of a field would be
-//! read as 0 or as empty.
+//! read as 0 or as empty. A version that never ran, such as a candidate that a trial has stopped, leaves nothing.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -37,7 +37,11 @@ impl SwitchFront {
     async fn deletion(&self, name: &str, version: &str) -> Result<Change, ServiceError> {
         let plain = check_plugin_deletion(&self.orders, &self.meta, name, version).await?;
         let (machine, copy) = (Arc::clone(&self.machine), Arc::clone(&self.meta.copy()));
-        let (id, level) = (copy.plugin_named(name, version)?.0, copy.level);
+        let (id, entry) = copy.plugin_named(name, version)?;
+        if entry.never_ran {
+            return Ok(plain);
+        }
+        let level = copy.level;
         let needed = spawn_blocking(move || needed_interface(&machine, &copy, id)).await;
         match needed.map_err(|error| ServiceError::Internal(error.to_string()))?? {
             None => Ok(plain),
