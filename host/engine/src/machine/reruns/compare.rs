@@ -5,7 +5,7 @@ use raft_kv_sdk::record::Differences;
 use raft_kv_storage::ShardDescriptor;
 
 use super::{
-    Candidate, KeptCall, NotCompared,
+    Candidate, KeptCall, MethodCounts, NotCompared,
     record::Draft,
     sample::{Attempt, Sample},
     worker::{Finding, Worker},
@@ -18,15 +18,38 @@ use crate::machine::{
 
 /// The lines of an example's summary.
 const SUMMARY_LINES: usize = 12;
+/// A method's first differing calls all become examples.
+const FIRST_EXAMPLES: u64 = 3;
+
+impl MethodCounts {
+    /// Whether a call is among its method's first that differ, or is the first with one of its kinds of difference.
+    fn wants_example(&self, differences: Differences, is_mended: bool) -> bool {
+        let kinds = [
+            (differences.answers && !is_mended, self.answers - self.mended),
+            (differences.writes, self.writes),
+            (differences.events, self.events),
+            (differences.messages, self.messages),
+            (differences.faults, self.faults),
+            (is_mended, self.mended),
+        ];
+        (!differences.is_empty() && self.differing < FIRST_EXAMPLES) || kinds.contains(&(true, 0))
+    }
+}
+
+/// The first line of an example's summary. `deploy` tells the kinds of examples apart by it.
+fn heading(differences: Differences, is_mended: bool) -> String {
+    let cause = if is_mended { ": only the running version faults" } else { "" };
+    format!("differs in {}{cause}", differences.names().join(", "))
+}
 
 impl Worker {
-    /// `running` is the rerun that has repeated the sample's real outcome.
+    /// `running` is the rerun that has repeated the sample's real outcome. `earlier` has the counts of its method.
     pub(super) fn compare(
         &mut self,
         sample: &Sample,
         (module, terms): &(PluginModule, Candidate),
         mut running: Rerun,
-        wants_example: bool,
+        earlier: &MethodCounts,
     ) -> Result<Finding, AnyError> {
         let before = &sample.shard.record.shard;
         let allowance = terms.allowance.unwrap_or(before.allowance);
@@ -45,7 +68,7 @@ impl Worker {
                     "the candidate's migration of the slot fails: {failure}\n\
                      a record of this has all rows of the slot, also those of other keys"
                 );
-                return failed_migration(sample, running, summary, wants_example);
+                return failed_migration(sample, running, &summary, earlier);
             }
         };
         let fork = migrated.as_ref().unwrap_or(&sample.fork);
@@ -62,11 +85,12 @@ impl Worker {
             true => Differences { answers: true, ..Differences::default() },
             false => running.outcome.differences(&tried.outcome),
         };
-        if differences.is_empty() || !wants_example {
+        if !earlier.wants_example(differences, is_mended) {
             return Ok(Finding::Compared { differences, is_mended, skips_writes, example: None });
         }
         let mut account = running.outcome.account(&tried.outcome, ["running", "candidate"]);
         account.truncate(SUMMARY_LINES);
+        account.insert(0, heading(differences, is_mended));
         let backtrace = match tried.outcome.is_fault() {
             true => self.backtrace(attempt).lines(),
             false => Vec::new(),
@@ -98,11 +122,13 @@ impl Worker {
 fn failed_migration(
     sample: &Sample,
     running: Rerun,
-    summary: String,
-    wants_example: bool,
+    account: &str,
+    earlier: &MethodCounts,
 ) -> Result<Finding, AnyError> {
+    let differences = Differences { faults: true, ..Differences::default() };
     let mut example = None;
-    if wants_example {
+    if earlier.wants_example(differences, false) {
+        let summary = format!("{}\n{account}", heading(differences, false));
         let mut draft = Draft::of(sample, running);
         draft.record.outcome.has_incomparable_writes = true;
         let too_large =
@@ -110,6 +136,5 @@ fn failed_migration(
         let record = draft.with_whole_slot(&sample.fork)?.ok_or_else(|| too_large.to_owned());
         example = Some(Box::new(KeptCall { summary, record, ..sample.listed.clone() }));
     }
-    let differences = Differences { faults: true, ..Differences::default() };
     Ok(Finding::Compared { differences, is_mended: false, skips_writes: true, example })
 }

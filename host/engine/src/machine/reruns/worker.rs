@@ -23,8 +23,6 @@ const TIME_FACTOR: u32 = 20;
 const CREDIT: Duration = Duration::from_secs(20);
 /// The pause between two looks at the leases, the queue and the budget.
 const TICK: Duration = Duration::from_millis(100);
-/// A trial makes examples of this many differing calls of each method.
-const EXAMPLES: u64 = 3;
 
 const NOT_DETERMINISTIC: &str = "the plugin is not deterministic: a second run had another outcome";
 
@@ -67,9 +65,9 @@ impl Worker {
 
     /// Works until the machine is dropped.
     pub(super) fn run(mut self, shared: &Shared) {
-        while let Some((sample, wants_example)) = self.next(shared) {
+        while let Some((sample, earlier)) = self.next(shared) {
             let began = thread_cpu_time();
-            let finding = match self.examine(&sample, wants_example) {
+            let finding = match self.examine(&sample, &earlier) {
                 _ if !self.has_kept_slots(&sample.shard) => {
                     Finding::NotCompared(NotCompared::ShardChanged)
                 }
@@ -90,8 +88,8 @@ impl Worker {
         }
     }
 
-    /// Waits for a sample and for the budget to rerun it. Also says whether its trial lacks examples of its method.
-    fn next(&mut self, shared: &Shared) -> Option<(Sample, bool)> {
+    /// Waits for a sample and for the budget to rerun it. Also gives its lease's counts for its method.
+    fn next(&mut self, shared: &Shared) -> Option<(Sample, MethodCounts)> {
         let mut state = shared.state.lock();
         while !state.is_stopped {
             let now = Instant::now();
@@ -103,8 +101,8 @@ impl Worker {
                 let (keyspace, kept_for) = (sample.keyspace(), sample.listed.kept_for);
                 state.running = Some((keyspace, kept_for));
                 let lease = state.lease_for(keyspace, kept_for);
-                let found = lease.map_or(0, |lease| lease.counts(&sample.listed.method).differing);
-                return Some((sample, found < EXAMPLES));
+                let earlier = lease.map(|lease| lease.counts(&sample.listed.method).clone());
+                return Some((sample, earlier.unwrap_or_default()));
             }
             if !state.leases.is_empty() || !state.queue.is_idle() {
                 shared.changed.wait_for(&mut state, TICK);
@@ -122,13 +120,13 @@ impl Worker {
         self.replicas.get(shard.record.group).is_some_and(|now| now.kept_slots(shard))
     }
 
-    fn examine(&mut self, sample: &Sample, wants_example: bool) -> Result<Finding, AnyError> {
+    fn examine(&mut self, sample: &Sample, earlier: &MethodCounts) -> Result<Finding, AnyError> {
         let rerun = sample.original().run(&self.executors)?;
         match &sample.candidate {
             _ if rerun.is_unfinished => Ok(Finding::NotCompared(NotCompared::LongRun)),
             None => self.record(sample, rerun),
             Some(_) if !sample.is_repeated_by(&rerun) => Ok(Finding::NotDeterministic),
-            Some(candidate) => self.compare(sample, candidate, rerun, wants_example),
+            Some(candidate) => self.compare(sample, candidate, rerun, earlier),
         }
     }
 

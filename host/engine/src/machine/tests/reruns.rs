@@ -248,6 +248,23 @@ fn trials_at_once_count_each_kind_of_difference_and_their_examples_replay() {
 }
 
 #[test]
+fn each_later_kind_of_difference_gets_one_example() {
+    let fixture = switched_to(COUNTER);
+    // It adds 2, and traps at `REFUSE` instead of `TRAP`.
+    let candidate = next_version(COUNTER)
+        .replace("(;step;) (i32.const 1)", "(i32.const 2)")
+        .replace("(;trap;) (i32.const 1)", "(i32.const 2)");
+    let trial = fixture.shadow(1, fixture.add_module(&candidate));
+    let operations = [ADD, ADD, ADD, ADD, TRAP, TRAP, REFUSE, REFUSE, ADD];
+    fixture.apply(vec![entry(7, 2, operations.map(|it| command(it, 1, b'a')).to_vec())]);
+    let report = fixture.report(&trial);
+    let headings = report.calls.iter().map(|call| call.summary.lines().next().unwrap());
+    let (writes, mended) =
+        ("differs in writes", "differs in answers: only the running version faults");
+    assert_eq!(Vec::from_iter(headings), [writes, writes, writes, mended, "differs in faults"]);
+}
+
+#[test]
 fn a_mended_fault_differs_in_its_answer_and_no_record_has_a_row_that_was_not_read() {
     let fixture = switched_to(COUNTER);
     let mended = next_version(COUNTER).replace("(;trap;) (i32.const 1)", "(i32.const 9)");

@@ -14,7 +14,7 @@ use serde::Serialize;
 use crate::{Failure, output::warn, say};
 
 const FOLDER: &str = "target/shadow";
-/// The most examples that are saved for one method.
+/// Beyond this many examples of a method, only those of a new [kind](kind_of) are saved.
 const PER_METHOD: usize = 5;
 
 #[derive(Serialize)]
@@ -25,13 +25,24 @@ pub(super) struct Example {
     difference: String,
 }
 
+impl Example {
+    fn kind(&self) -> (&str, &str) {
+        kind_of(&self.method, &self.difference)
+    }
+}
+
+/// A method, and the first line of a difference, such as `differs in answers, writes`.
+fn kind_of<'a>(method: &'a str, difference: &'a str) -> (&'a str, &'a str) {
+    (method, difference.lines().next().unwrap_or_default())
+}
+
 pub(super) struct Examples {
     path: PathBuf,
     /// It is made for the first example.
     folder: Option<RecordFolder>,
     saved: Vec<Example>,
-    /// The methods with an example that lacked its record.
-    unrecorded: BTreeSet<String>,
+    /// The kinds with an example that lacked its record.
+    unrecorded: BTreeSet<(String, String)>,
     has_failed: bool,
 }
 
@@ -55,8 +66,9 @@ impl Examples {
     /// A full disk costs the examples, and not the trial.
     pub(super) fn keep(&mut self, calls: &[RecordedCall]) -> Result<(), Failure> {
         for call in calls {
+            let kind = kind_of(&call.method, &call.difference);
             if call.record.is_empty() {
-                if self.unrecorded.insert(call.method.clone()) {
+                if self.unrecorded.insert((kind.0.to_owned(), kind.1.to_owned())) {
                     let RecordedCall { method, difference, why_no_record, .. } = call;
                     warn(&escape(&format!(
                         "an example of {method} has no record ({why_no_record}): {difference}"
@@ -65,7 +77,7 @@ impl Examples {
                 continue;
             }
             let earlier = self.saved.iter().filter(|one| one.method == call.method).count();
-            if earlier < PER_METHOD
+            if (earlier < PER_METHOD || self.saved.iter().all(|one| one.kind() != kind))
                 && !self.has_failed
                 && let Err(error) = self.save(call)
             {
@@ -110,11 +122,11 @@ fn remove_numbered(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Shows the first example of each method, and the command to run next on this project or module.
+/// Shows the first example of each kind, and the command to run next on this project or module.
 pub(super) fn show(examples: &[Example], source: &Path) -> Result<(), Failure> {
     let Some(first) = examples.first() else { return Ok(()) };
     for (place, Example { file, method, key, difference }) in examples.iter().enumerate() {
-        if examples[..place].iter().all(|earlier| earlier.method != *method) {
+        if examples[..place].iter().all(|earlier| earlier.kind() != kind_of(method, difference)) {
             let lines = difference.lines().map(|line| format!("\n  {}", escape(line)));
             say(&format!("{file}  {key} {}{}", escape(method), String::from_iter(lines)))?;
         }
@@ -136,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_trial_replaces_the_earlier_examples_and_keeps_a_few_of_each_method() {
+    fn a_trial_replaces_the_earlier_examples_and_keeps_a_few_of_each_method_and_one_of_each_kind() {
         let project = tempfile::tempdir().unwrap();
         let folder = project.path().join(FOLDER);
         fs::create_dir_all(&folder).unwrap();
@@ -154,9 +166,15 @@ mod tests {
         };
         let mut calls = Vec::from_iter((0..20).map(|number| call("add", number)));
         calls.extend([call("checkout", 0), call("checkout", 0)]);
+        for number in [20, 21] {
+            let mut fault = call("add", number);
+            fault.difference = format!("differs in faults\ntrap {number}");
+            calls.push(fault);
+        }
         assert!(examples.keep(&calls).is_ok());
         let saved = examples.into_saved();
-        assert_eq!(saved.len(), PER_METHOD + 1);
+        assert_eq!(saved.len(), PER_METHOD + 2);
+        assert_eq!(fs::read_to_string(&saved[PER_METHOD + 1].file).unwrap(), "add 20");
         assert_eq!(fs::read_to_string(folder.join("1.record")).unwrap(), "add 0");
         assert_eq!(fs::read_to_string(&saved[PER_METHOD].file).unwrap(), "checkout 0");
     }
