@@ -11,6 +11,7 @@ mod live;
 mod log_level;
 mod operation;
 mod outbox;
+mod recordings;
 mod watch;
 
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! The audit log: one line for each admin call that may change the cluster, over HTTP or gRPC.
-//! On a node with users, every admin call gets one.
+//! The start of a recording or a trial gets one too. On a node with users, every admin call gets one.
 //!
 //! The line is written when the call ends, also if it was refused or its caller left. A stream gets
 //! another when it begins, because its caller decides how long it lasts. The [`blocks`] of a restore share lines.
@@ -77,7 +77,7 @@ pub(super) struct Line {
     call: String,
     request_id: Option<String>,
     is_grpc: bool,
-    is_stream: bool,
+    audit: Audit,
     detail: Arc<Mutex<Detail>>,
     /// Stands in for the detail of a refused call.
     target: Option<Target>,
@@ -112,7 +112,7 @@ impl Line {
             },
             request_id: head.headers().get(REQUEST_ID).and_then(|id| id.to_str().ok()).map(cut),
             is_grpc,
-            is_stream: audit == Audit::Stream,
+            audit,
             detail: Arc::default(),
             target: None,
             status: Some("cancelled".to_owned()),
@@ -165,7 +165,7 @@ impl Line {
             self.status = Some(response.status().as_u16().to_string());
             return response;
         }
-        if !self.is_stream {
+        if self.audit != Audit::Stream {
             self.status = (!self.joins_sum()).then(|| format!("{:?}", Code::Ok));
             return response;
         }
@@ -196,6 +196,9 @@ impl Line {
 
     fn write(&self, status: &str) {
         let detail = self.detail.lock();
+        if self.audit == Audit::Poll && !self.has_users && detail.text.is_empty() {
+            return;
+        }
         let target = self.target.as_ref().and_then(Target::describe).map(|text| cut(&text));
         let mut text = target.unwrap_or_else(|| detail.text.clone());
         if !self.keyspace.is_default() {

@@ -100,6 +100,8 @@ pub(super) enum Framing {
 pub(super) enum Audit {
     /// Logged only on a node with users.
     Read,
+    /// As a read, but logged on any node if its handler describes it.
+    Poll,
     Change,
     /// Its outcome is known only at the end of its answer.
     Stream,
@@ -266,7 +268,7 @@ impl Class {
                 traced("/admin/{call}").role_in_keyspace(Role::Admin).audited(Audit::Read)
             }
             ("admin", Some("recorded-calls")) => {
-                traced("/admin/{call}").role_in_keyspace(Role::Admin).audited(Audit::Read)
+                traced("/admin/{call}").role_in_keyspace(Role::Admin).audited(Audit::Poll)
             }
             ("admin", Some("timer/retry" | "timer/drop")) if !is_read => {
                 traced("/admin/{call}").role_in_keyspace(Role::Admin).audited(Audit::Change)
@@ -341,8 +343,10 @@ impl Class {
             ("raftkv.v1.Timers" | "raftkv.v1.Outbox", "Retry" | "Remove") => {
                 traced.role_in_keyspace(Role::Admin).audited(Audit::Change)
             }
+            ("raftkv.v1.RecordedCalls", "Poll") => {
+                traced.role_in_keyspace(Role::Admin).audited(Audit::Poll)
+            }
             ("raftkv.v1.Admin", "PluginLogs")
-            | ("raftkv.v1.RecordedCalls", "Poll")
             | ("raftkv.v1.Timers" | "raftkv.v1.Outbox" | "raftkv.v1.CallLog", "List") => {
                 traced.role_in_keyspace(Role::Admin).audited(Audit::Read)
             }

@@ -117,6 +117,38 @@ fn poll(node: &Node, token: &str, keyspace: &str, body: &Value) -> Response {
 }
 
 #[test]
+fn the_start_of_a_recording_or_a_trial_is_audited_once_and_without_its_key() {
+    let folder = tempfile::tempdir().unwrap();
+    let audit = folder.path().join("audit.log");
+    let node = NodeOptions::new().shards(1).arg("--audit-file").arg(&audit).start();
+    write_notes(&node, "notes.wasm", &[]);
+    succeeds(&mut tool(&node, "deploy notes.wasm"));
+    let records = folder.path().join("records");
+    let record = format!("plugin record --key {SECRET} --for 1s --save {}", records.display());
+    for words in ["plugin faults", &record] {
+        let ran = client(&node, &format!("--keyspace notes {words}"));
+        assert_eq!(ran.code, 0, "{words}: {}", ran.stderr);
+    }
+    let trial = json!({"lease": 8, "candidate": {"name": "notes", "version": "0.1.0"}});
+    post(&node, "notes/admin/recorded-calls", &trial.to_string());
+    let text = wait_for("the trial in the audit file", WITHIN, || {
+        fs::read_to_string(&audit)
+            .ok()
+            .filter(|text| text.contains("trial") && text.ends_with('\n'))
+    });
+    let polls = text
+        .lines()
+        .filter(|line| line.contains("RecordedCalls") || line.contains("recorded-calls"));
+    let details = polls.map(|line| serde_json::from_str::<Value>(line).unwrap()["detail"].clone());
+    let expected = [
+        "keyspace notes: start a recording of one key",
+        "keyspace notes: start a shadow trial of notes 0.1.0",
+    ];
+    assert_eq!(Vec::from_iter(details), expected);
+    assert!(!text.contains(SECRET), "{text}");
+}
+
+#[test]
 fn only_the_keyspaces_admin_gets_its_records_and_no_log_has_their_arguments() {
     let (folder, nobody) = (tempfile::tempdir().unwrap(), ReservedPort::take());
     let [users, audit] =

@@ -7,6 +7,7 @@ use raft_kv_service::{CallPoll, Recordings, current_keyspace};
 use tonic::{Request, Response};
 
 use super::{Answer, status_of, switch::options_of, wire};
+use crate::api::recordings;
 
 pub(super) struct RecordedCallsApi(pub(super) Arc<Recordings>);
 
@@ -21,6 +22,6 @@ impl RecordedCalls for RecordedCallsApi {
         });
         let keyspace = current_keyspace();
         let poll = CallPoll { keyspace, lease, key, candidate, resume, stop, without_records };
-        self.0.poll(poll).await.map(Response::new).map_err(status_of)
+        recordings::poll(&self.0, poll).await.map(Response::new).map_err(status_of)
     }
 }

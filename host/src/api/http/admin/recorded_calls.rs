@@ -12,7 +12,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::openapi::path::HttpMethod::Post;
 
 use super::request::Sent;
-use crate::api::http::{Answer, AtAdmin, error::ApiError, json, routes::Routes};
+use crate::api::{
+    http::{Answer, AtAdmin, error::ApiError, json, routes::Routes},
+    recordings,
+};
 
 #[derive(utoipa::OpenApi)]
 #[openapi(paths(poll_calls))]
@@ -210,7 +213,7 @@ async fn poll_calls(State(admin): AtAdmin, Sent(body): Sent<PollCalls>) -> Answe
         stop: body.stop,
         without_records: body.without_records,
     };
-    let answer = admin.recordings.poll(poll).await?;
+    let answer = recordings::poll(&admin.recordings, poll).await?;
     let answer = PolledCalls {
         calls: answer.calls.into_iter().map(Into::into).collect(),
         more: answer.more,
