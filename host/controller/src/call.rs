@@ -81,7 +81,7 @@ pub struct Look {
     pub plugin_first_fault: String,
     /// Describes a failure code that is much more frequent than before; empty if none is.
     pub plugin_regression: String,
-    /// Describes failures that too few commands ran to judge; empty if there are none.
+    /// Describes failures that too few commands ran to judge, or is [`ONLY_PROBES`]; otherwise empty.
     pub plugin_warning: String,
     /// Its time after the last entry applied, milliseconds since 1970.
     pub time_ms: u64,
@@ -108,6 +108,10 @@ impl Look {
         })
     }
 }
+
+/// The [warning](Look::plugin_warning) of a replica that has run only the probes of `raft-kv-plugin deploy`. An
+/// activation's message has it if no replica of its canary reports another success.
+pub const ONLY_PROBES: &str = "no live call succeeded, only deploy's own reads of stored objects";
 
 /// The outcome of a change of a shard.
 #[derive(Clone, Debug)]

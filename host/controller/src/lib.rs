@@ -48,7 +48,7 @@ mod tests;
 mod zones;
 
 pub use balance::BalancerConfig;
-pub use call::{ANSWER_WITHIN, Answer, Call, ChangeOutcome, Look};
+pub use call::{ANSWER_WITHIN, Answer, Call, ChangeOutcome, Look, ONLY_PROBES};
 pub use context::{Now, Observation};
 pub use controller::{Controller, Event};
 pub use error::ControlError;

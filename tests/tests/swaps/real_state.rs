@@ -2,7 +2,10 @@
 
 use std::{fs, process::Command};
 
-use raft_kv_tests::{Node, NodeOptions, binary};
+use raft_kv_tests::{
+    Node, NodeOptions, binary,
+    reruns::{beside, post},
+};
 
 use crate::reports::{says, shop, start};
 
@@ -102,6 +105,22 @@ fn deploy_says_beforehand_that_its_canary_is_the_whole_keyspace() {
     says(&node, "keyspace create a --plugin prices --shards 4", 0, "");
     let said = tool(&node, "deploy 2.wasm --keyspace a --dry-run", 0, "25 % of the slots");
     assert!(!said.contains("--shadow"), "{said}");
+}
+
+#[test]
+fn deploy_says_afterwards_that_no_live_call_has_reached_its_canary() {
+    let node = NodeOptions::new().shards(1).start();
+    for number in ["1", "2", "3"] {
+        write(&node, &format!("{number}.wasm"), shop(number));
+    }
+    tool(&node, "deploy 1.wasm", 0, "the new keyspace");
+    let deploy = |number: u8, words: &str| {
+        tool(&node, &format!("deploy {number}.wasm --allow-breaking --canary-time 1s"), 0, words)
+    };
+    deploy(2, "no live call succeeded");
+    let call = |_: u64| drop(post(&node, "shop/query/k", "?"));
+    let said = beside(call, || deploy(3, "runs shop 0.3.0"));
+    assert!(!said.contains("no live call"), "{said}");
 }
 
 #[test]

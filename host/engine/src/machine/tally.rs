@@ -245,6 +245,11 @@ impl Tally {
         self.queries.now.calls + self.probes
     }
 
+    /// Whether probes have succeeded, and no other command or query ran.
+    pub fn has_only_probes(&self) -> bool {
+        self.probes > 0 && self.commands.now.calls + self.queries.now.calls == 0
+    }
+
     /// Commands and queries that failed with one of the plugin's own codes.
     pub fn refusals(&self) -> u64 {
         self.refusals

@@ -11,7 +11,7 @@ use raft_lite::{GroupId, Index};
 use super::{Purpose, Switching, heirs, look};
 use crate::{
     attempt::{Attempt, Next, wait},
-    call::Look,
+    call::{Look, ONLY_PROBES},
     exchange::Reply,
 };
 
@@ -25,6 +25,8 @@ pub(crate) struct Watch {
     left: BTreeSet<GroupId>,
     /// Whether a command or a query has succeeded.
     has_evidence: bool,
+    /// Whether one of them was not a probe of `deploy`.
+    has_live_call: bool,
     warnings: Vec<String>,
 }
 
@@ -48,6 +50,7 @@ impl Switching<'_> {
             is_over: self.at.cx.unix_ms >= until_ms,
             left: heirs(copy, first, switch).into_iter().chain([shard.group]).collect(),
             has_evidence: false,
+            has_live_call: false,
             warnings: Vec::new(),
         })
     }
@@ -65,6 +68,9 @@ impl Switching<'_> {
                 "no command or query succeeded on the canary, shard {name}: send it requests, watch \
                  it for longer, or activate without a canary"
             ));
+        }
+        if !watch.has_live_call {
+            watch.warnings.push(format!("on the canary, shard {name}, {ONLY_PROBES}"));
         }
         let mut after = self.activate.clone();
         if let Some(switch) = after.switched.get_mut(&watch.switched) {
@@ -101,7 +107,10 @@ impl Switching<'_> {
                 return self.give_up(format!("{} {place}", look.plugin_regression));
             }
             watch.has_evidence |= look.plugin_successes > 0;
-            warning = warning.or(Some(look.plugin_warning).filter(|text| !text.is_empty()));
+            if look.plugin_warning != ONLY_PROBES {
+                watch.has_live_call |= look.plugin_successes > 0;
+                warning = warning.or(Some(look.plugin_warning).filter(|text| !text.is_empty()));
+            }
         }
         watch.warnings.extend(warning.map(|warning| format!("{place}, {warning}")));
         self.watch_next(watch)

@@ -14,6 +14,7 @@ use raft_kv_client::{
     scripting::is_switch,
     variables::{self, unless_empty},
 };
+use raft_kv_controller::ONLY_PROBES;
 use raft_kv_interface::Interface;
 use raft_kv_plugin_tool::describe;
 use raft_kv_proto::keyspace::check_keyspace_name;
@@ -296,6 +297,9 @@ impl Deploy {
             return say(&report.would_switch()).map(|()| report);
         }
         let operation = self.activate(&own, switch.activation, report.canary.as_ref()).await?;
+        if operation.message.contains(ONLY_PROBES) {
+            say(&format!("the canary did not test the new version's methods: {ONLY_PROBES}"))?;
+        }
         if let Some(undo) = operation.undo_advice(&self.program, &keyspace) {
             say(&undo)?;
         }

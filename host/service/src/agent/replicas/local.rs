@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use raft_kv_controller::ONLY_PROBES;
 use raft_kv_engine::{Refusal, Shard, ShardChange};
 use raft_kv_proto::v1::{
     ChangeOrder, Checkpoint, FenceOrder, MemberReport, NodeReport, RefusedSnapshot, ReplicaReport,
@@ -162,7 +163,10 @@ impl Replicas {
             plugin_first_fault: tally.first_fault().to_owned(),
             wake_fault_age_ms: tally.last_wake_fault_at().map(|at| at.elapsed().as_millis() as u64),
             plugin_regression: tally.regression().unwrap_or_default(),
-            plugin_warning: tally.warning().unwrap_or_default(),
+            plugin_warning: tally
+                .warning()
+                .or_else(|| tally.has_only_probes().then(|| ONLY_PROBES.to_owned()))
+                .unwrap_or_default(),
             commit_index: 0,
             last_index: 0,
             time_ms: shard.applied().time_ms,
