@@ -1,13 +1,20 @@
 //! The author's tool on real state: `test` and `bench` from a backup, and the share of `deploy`'s canary.
 
-use std::{fs, process::Command};
+use std::{
+    fs,
+    process::{Child, Command},
+};
 
 use raft_kv_tests::{
     Node, NodeOptions, binary,
-    reruns::{beside, post},
+    reruns::{WITHIN, beside, post},
+    wait_for,
 };
 
-use crate::reports::{says, shop, start};
+use crate::{
+    reports::{says, shop, start},
+    shadow::{self, succeeds},
+};
 
 const STORES: &str = "(call $store (global.get $len))";
 /// Answers the slot's price, and traps if there is none.
@@ -91,6 +98,52 @@ fn commands_begin_with_the_rows_of_a_backup_in_the_modules_layout() {
         }
     }
     tool(&node, "test 1.wasm --commands euros --from first", 2, "the backup cannot be used");
+}
+
+/// A process that is killed when this is dropped.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}
+
+#[test]
+fn commands_begin_with_an_encrypted_backup_or_the_newest_moment_of_a_continuous_backup() {
+    let node = start("prices", [prices("0.1.0", 1, STORES), prices("0.2.0", 2, STORES)]);
+    #[allow(deprecated, reason = "`age-keygen` makes X25519 keys by default")]
+    let key = age::x25519::Identity::generate();
+    #[allow(deprecated, reason = "as above")]
+    let (public, secret) = (key.to_public().to_string(), key.to_string());
+    write(&node, "public", public);
+    write(&node, "secret", age::secrecy::ExposeSecret::expose_secret(&secret));
+    write(&node, "1.wasm", prices("0.1.1", 1, ANSWERS));
+    let backup = |words: &str| {
+        let mut client = Command::new(binary("raft-kv-client"));
+        client.current_dir(node.folder()).env("RAFT_KV_ENDPOINTS", node.endpoint());
+        client.args(format!("--keyspace a backup {words} --recipients public").split(' '));
+        client
+    };
+    says(&node, "call seat 25", 0, "");
+    succeeds(&mut backup("create single"));
+    let follower = Running(backup("follow copy").spawn().unwrap());
+    let test = |price: u8, from: &str| format!("test 1.wasm --commands at{price} --from {from}");
+    // The copy's backup has the first price, and only its changes have the second.
+    for price in [25, 30] {
+        says(&node, &format!("call seat {price}"), 0, "");
+        write(&node, &format!("at{price}"), format!("@key seat\n?\n@answers {price}"));
+        wait_for(format!("the price {price} in the copy"), WITHIN, || {
+            let ran = shadow::tool(&node, &test(price, "copy --identity secret")).output();
+            ran.unwrap().status.success().then_some(())
+        });
+    }
+    drop(follower);
+    for (price, from) in [(25, "single"), (30, "copy")] {
+        tool(&node, &test(price, &format!("{from} --identity secret")), 0, "1 row in 1 of");
+        tool(&node, &test(price, from), 2, "it is encrypted");
+    }
 }
 
 #[test]
