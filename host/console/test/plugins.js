@@ -114,7 +114,7 @@ export function pluginTests() {
     const module = (version) => echoModule(version, { plugin: "aged" });
     for (const version of ["0.10.0", "0.9.0", "0.10.0-rc.1", "0.2.0"])
       await cluster.json("POST /admin/plugin", module(version));
-    await cluster.json("POST /admin/keyspace", { keyspace: "aged", plugin: "aged", version: "0.9.0", slots: 1 });
+    await cluster.json("POST /admin/keyspace", { keyspace: "aged", plugin: "aged", version: "0.2.0", slots: 1 });
     t.after(() => cluster.cli("keyspace delete aged --force"));
     const page = await visit(t, "plugins/aged");
     const dialog = page.getByRole("dialog");
@@ -122,6 +122,8 @@ export function pluginTests() {
     await button(page, "Activate…").click();
     assert.equal(await version.locator("option:checked").textContent(), "aged 0.10.0");
     await version.selectOption({ label: "aged 0.2.0" });
+    await sees(dialog, "All shards of this keyspace already run");
+    await cluster.json("POST /ks/aged/admin/plugin/aged/activate", { version: "0.9.0" });
     await sees(dialog, "aged 0.2.0 is older than aged 0.9.0, which runs now.");
     await button(dialog, "Dry run").click();
     await sees(dialog, "No migration has rows to convert");

@@ -3,10 +3,11 @@
 import { useState } from "preact/hooks";
 import { path } from "../../api/http";
 import type { PluginName } from "../../api/types";
+import { useCell } from "../../lib/cell";
 import { amount, plural, versionOf } from "../../lib/format";
 import { byVersion, isOlder } from "../../lib/versions";
 import { commandsOf } from "../../model/deployments";
-import { type View, loadOf } from "../../model/monitor";
+import { type View, loadOf, monitor } from "../../model/monitor";
 import { isAdminOf } from "../../model/session";
 import { Input, Select, optionsOf } from "../../ui/form";
 import { Notice } from "../../ui/parts";
@@ -23,7 +24,9 @@ export function Activate({ view, ...given }: { view: View; plugin: PluginName; k
 
   const plugin = view.plugins.find((one) => one.sha256 === sha256) ?? given.plugin;
   const load = (shard: string): number => loadOf(view, shard) ?? 0;
-  const changing = view.cluster.shards.filter((shard) => shard.keyspace === keyspace && shard.plugin.sha256 !== sha256);
+  // Another activation while the dialog is open can turn this one into a downgrade.
+  const { shards } = (useCell(monitor).view ?? view).cluster;
+  const changing = shards.filter((shard) => shard.keyspace === keyspace && shard.plugin.sha256 !== sha256);
   const names = changing.map((shard) => shard.shard_id).sort((one, other) => load(other) - load(one));
   // A canary without requests is rolled back, so only a busy shard is proposed.
   const canary = chosenCanary === "" || names.includes(chosenCanary ?? "") ? chosenCanary! : (names.find(load) ?? "");
