@@ -3,6 +3,7 @@
 import { useState } from "preact/hooks";
 import { forEach } from "../../api/http";
 import { type Row, expiryOf, scan } from "../../api/keys";
+import { percentEncoded } from "../../lib/bytes";
 import { moment, size } from "../../lib/format";
 import { useListing, useLoad } from "../../lib/hooks";
 import { prefixes } from "../../model/session";
@@ -21,8 +22,11 @@ export function Keys({ keyspace, mayHaveRateQuota }: { keyspace: string; mayHave
   const { cursor, pager } = useCursors(prefix.search);
   const page = useListing(`${prefix.search} ${cursor}`, (signal) => scan(keyspace, prefix.bytes, cursor, signal));
   const listed = (showsExpiries && page.data?.rows) || [];
-  const expiries = useLoad(`${prefix.search} ${cursor} ${listed.map(({ version }) => version).join()}`, (signal) =>
-    forEach(listed, ({ key }) => expiryOf(keyspace, key, signal)),
+  // Keys can have the same version, so the versions alone do not name the rows.
+  const expiries = useLoad(
+    listed.map(({ key, version }) => `${percentEncoded(key)} ${version}`).join(" "),
+    (signal) => forEach(listed, ({ key }) => expiryOf(keyspace, key, signal)),
+    { version: `${page.at}` },
   );
   const expiry = (row: Row) => {
     const time = expiries.data?.[listed.indexOf(row)];
