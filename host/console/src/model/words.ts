@@ -32,7 +32,6 @@ export const messageOf = (error: Error): string =>
 export function adviceOn(error: Error, isWrite = false): string | undefined {
   if (!(error instanceof ApiError)) return undefined;
   if (isWrite && error.leavesOutcomeOpen) return "The change may have taken effect.";
-  if (isUnknownRequest(error))
-    return `The plugin does not know this ${isWrite ? "command" : "query"}. Check the request, and the box “Send it as a command”.`;
+  if (isUnknownRequest(error)) return `The plugin does not know this ${isWrite ? "command" : "query"}.`;
   return ADVICE[error.code];
 }

@@ -2,7 +2,7 @@
 
 import { useMemo, useState } from "preact/hooks";
 import { type Call, send } from "../../api/calls";
-import { path } from "../../api/http";
+import { isUnknownRequest, path } from "../../api/http";
 import { type Bytes, decoded, toBytes, unescaped } from "../../lib/bytes";
 import { millis } from "../../lib/format";
 import { refresh, useAction } from "../../lib/hooks";
@@ -13,7 +13,8 @@ import { Check, Form, Input, Select } from "../../ui/form";
 import { Badge, Button, Card, Empty, Failure } from "../../ui/parts";
 import { Block, Prose, Text } from "../../ui/text";
 
-function useCall(keyspace: string, format: (answer: Bytes) => string | Bytes) {
+/** `ifUnknown` is the advice for a request that the plugin cannot parse. */
+function useCall(keyspace: string, format: (answer: Bytes) => string | Bytes, ifUnknown?: string) {
   const action = useAction();
   const [answer, setAnswer] = useState<{ text: string | Bytes; ms: number }>();
   const [wasCommand, setWasCommand] = useState(false);
@@ -37,7 +38,9 @@ function useCall(keyspace: string, format: (answer: Bytes) => string | Bytes) {
   };
   const outcome = (
     <>
-      <Failure error={action.error} isWrite={wasCommand} />
+      <Failure error={action.error} isWrite={wasCommand}>
+        {ifUnknown && isUnknownRequest(action.error) && <small>{ifUnknown}</small>}
+      </Failure>
       {answer && (
         <div class="stack tight" role="status" aria-label="Answer">
           <span>
@@ -179,7 +182,8 @@ export function RawCall({ keyspace, plugin = "" }: { keyspace: string; plugin?: 
   const [body, setBody] = useState("");
   const [isCommand, setCommand] = useState(false);
   const [isEscaped, setEscaped] = useState(false);
-  const { run, submit, outcome } = useCall(keyspace, (answer) => answer);
+  const advice = "Check the request, and the box “Send it as a command”.";
+  const { run, submit, outcome } = useCall(keyspace, (answer) => answer, advice);
   const bytes = isEscaped ? unescaped : toBytes;
   const call = (): Call => ({ target: isCommand ? "apply/" : "query/", key: bytes(key), body: bytes(body), isCommand });
   const example = (title: string, request: string, asCommand: boolean) => {
