@@ -142,7 +142,9 @@ function Confirm({ keyspace, mend, message }: ConfirmProps) {
       return dialog.finish(`Message ${message.id} ${mend === "drop" ? "was dropped" : "is being retried"}.`);
     }
     const { done, skipped } = await mendAll(keyspace, mend);
-    setResult(`${plural(done, "dead letter")} ${mend === "drop" ? "dropped" : `retried, ${count(skipped)} skipped`}.`);
+    const outcome = `${plural(done, "dead letter")} ${mend === "drop" ? "dropped" : `retried, ${count(skipped)} skipped`}.`;
+    if (dialog.isOpen()) setResult(outcome);
+    else dialog.finish(outcome);
   };
   const isDestructive = mend === "drop" || (message && needsForce(message));
   return (

@@ -238,7 +238,7 @@ function Cancel({ keyspace, id, isCancelling }: Props & { isCancelling: boolean 
   const work = async (): Promise<void> => {
     await cancelRun(keyspace, id, force);
     const outcome = force
-      ? "was ended."
+      ? "has ended."
       : "was told to stop. A run that has passed its point of no return still ends as done.";
     dialog.finish(<Text of={`The run ${id.name} ${outcome}`} />);
   };
