@@ -23,6 +23,8 @@ export const session = new Cell<Session>({ state: "unknown" });
 
 refusal.subscribe((error) => {
   const hadToken = token.get() !== "";
+  // A request that was sent after the refusal must not erase its reason.
+  if (!hadToken && session.value.state === "signed out") return;
   token.set("");
   session.set({ state: "signed out", error: hadToken && error ? error : undefined });
 });
