@@ -111,7 +111,9 @@ export function shardTests() {
     await button(page, "Transfer").click();
     await sees(region(page, "Outcome"), `${to} has taken over as the leader of shard_1`);
     await page.unrouteAll({ behavior: "ignoreErrors" });
-    await row(region(await visit(t, "operations"), "Leader transfers"), `shard_1${from}${to}`).waitFor();
+    await row(region(await visit(t, "operations"), "Leader transfers"), `shard_1${from}${to}`)
+      .first()
+      .waitFor();
   });
 
   test("a shard has only its own changes, merges back by default, and then leads to the target", async (t) => {
