@@ -50,15 +50,16 @@ mod parse;
 mod ranges;
 #[cfg(test)]
 mod tests;
+mod workflows;
 mod write;
 
 use std::collections::BTreeMap;
 
 pub use self::account::shown;
-pub(crate) use self::outcome::TURN_BEGINS;
 pub use self::outcome::{Differences, Ending, FaultKind, Message, Outcome};
 pub use self::parse::{FileError, ParseError};
 pub use self::ranges::{Ranges, Unrecorded};
+pub(crate) use self::workflows::TURN_BEGINS;
 use crate::Migration;
 
 /// The version of the format that is written, and the highest that is read.

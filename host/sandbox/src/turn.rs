@@ -85,6 +85,12 @@ pub(super) fn goes_on(result: &PluginResult) -> bool {
     result.as_ref().is_ok_and(|response| matches!(response.strip_prefix(MARK), Some([b'm'])))
 }
 
+/// Whether a query and its response are those of a turn that holds its run. A check holds no run.
+pub(super) fn holds(query: &[u8], response: &[u8]) -> bool {
+    matches!(query.strip_prefix(MARK), Some([b'n' | b'm', ..]))
+        && matches!(response.strip_prefix(MARK), Some([b'f', ..]))
+}
+
 /// A turn under way.
 pub struct Turn<'m> {
     module: &'m PluginModule,

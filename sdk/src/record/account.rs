@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};
 
+use super::workflows::{Decision, TURN_HOLDS, compared_row, places, run_of};
 use super::{Call, Ending, Entry, Message, Outcome};
 
 /// The bytes of a key or a value that are shown.
@@ -50,7 +51,13 @@ impl Call {
         let mut text = match self.entry {
             Entry::Wake => format!("the wake of slot {}", self.slot),
             Entry::Migrate => format!("the migration {}", shown(&self.input)),
-            Entry::Query => format!("the query {}", shown(&self.input)),
+            Entry::Query => match run_of(&self.input) {
+                Some((key, name)) => {
+                    let (key, name) = (shown(key.as_bytes()), shown(name.as_bytes()));
+                    return format!("a turn of the workflow run {name} for the key {key}");
+                }
+                None => format!("the query {}", shown(&self.input)),
+            },
             Entry::Apply => match &self.mail {
                 None => format!("the command {}", shown(&self.input)),
                 Some(_) if self.input.is_empty() => "the callback".to_owned(),
@@ -67,9 +74,33 @@ impl Call {
 /// One side of a difference; `None` if that outcome lacks the item.
 type Side = Option<String>;
 
+fn answer_within(response: &[u8], most: usize) -> String {
+    if let Some(cause) = response.strip_prefix(TURN_HOLDS) {
+        return format!("holds its run: {}", escaped(cause));
+    }
+    let Some(decision) = Decision::read(response) else {
+        return format!("answers {}", shown_within(response, most));
+    };
+    // The messages come first: a changed argument also changes a hash in the JSON, which tells the reader nothing.
+    let mut text = String::new();
+    let listed = if most == usize::MAX { most } else { LISTED };
+    for [key, payload, _] in decision.letters.iter().take(listed) {
+        let (payload, key) =
+            (shown_within(payload.trim_ascii_end(), most), shown_within(key, most));
+        text += &format!("sends {payload} to {key}; ");
+    }
+    text += &format!("decides {}", shown_within(&decision.choices(), most));
+    if most == usize::MAX {
+        for [_, _, cause] in &decision.letters {
+            text += &format!("; cause {}", shown_within(cause, most));
+        }
+    }
+    text
+}
+
 fn ending_within(ending: &Ending, most: usize) -> String {
     match ending {
-        Ending::Answer(response) => format!("answers {}", shown_within(response, most)),
+        Ending::Answer(response) => answer_within(response, most),
         Ending::Refusal { code, message } => {
             format!("fails (code {code}): {}", escaped(message.as_bytes()))
         }
@@ -141,6 +172,15 @@ impl Display for Outcome {
 }
 
 impl Outcome {
+    /// The lines of a backtrace for a turn that holds its run, such as `at src/index.ts:38`. Such a turn does not trap,
+    /// so only its cause has the places. Any other call has no such lines.
+    #[must_use]
+    pub fn held_at(&self) -> Vec<String> {
+        let Ending::Answer(answer) = &self.ending else { return Vec::new() };
+        let cause = answer.strip_prefix(TURN_HOLDS).filter(|_| self.is_stuck).unwrap_or_default();
+        places(&escaped(cause)).into_iter().map(|place| format!("at {place}")).collect()
+    }
+
     /// Lines that show each of the [differences](Self::differences) with both sides. `names` are those of this
     /// outcome and of the other, such as `["recorded", "this build"]`.
     #[must_use]
@@ -156,7 +196,7 @@ impl Outcome {
                 "rows",
                 keys.into_iter().map(|key| {
                     let value = |value: &Option<Vec<u8>>| match value {
-                        Some(value) => shown_within(value, usize::MAX),
+                        Some(value) => shown_within(&compared_row(key, value), usize::MAX),
                         None => "deleted".to_owned(),
                     };
                     (

@@ -1,7 +1,9 @@
 //! A call's result and effects, and the comparison of two outcomes.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use super::workflows::{Decision, TURN_BEGINS, TURN_HOLDS, compared_row};
 use super::{Call, Entry};
 use crate::codes;
 
@@ -11,10 +13,6 @@ const MAX_MESSAGE_LEN: usize = 4 << 10;
 const FAULT_CODES: [u32; 3] = [codes::OBJECT + 500, codes::UNREADABLE, codes::UNWRITABLE];
 /// The code of a full outbox, for which a timer only waits.
 const NO_ROOM_CODE: u32 = codes::OBJECT + 429;
-/// The beginning of a turn's first query.
-pub(crate) const TURN_BEGINS: &[u8] = b"$turn n";
-/// The beginning of the answer of a workflow's turn that holds its run.
-const FAULTY_TURN: &[u8] = b"$turn f";
 
 /// A call's result and effects. Queries and failed calls have no effects.
 ///
@@ -73,8 +71,20 @@ impl Ending {
             (Self::Refusal { code, message }, Self::Refusal { code: other, message: said }) => {
                 code == other && cut(message) == cut(said)
             }
-            (Self::Fault { kind, .. }, Self::Fault { kind: other, .. }) => kind == other,
+            (Self::Answer(answer), Self::Answer(other)) if answer != other => {
+                Decision::read(answer).is_some_and(|own| Some(own) == Decision::read(other))
+            }
             _ => self == other,
+        }
+    }
+
+    /// Compares the endings of two calls that both have a fault.
+    fn is_fault_like(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Fault { kind, .. }, Self::Fault { kind: other, .. }) => kind == other,
+            (Self::Refusal { code, .. }, Self::Refusal { code: other, .. }) => code == other,
+            (Self::Answer(_), Self::Answer(_)) => true,
+            _ => false,
         }
     }
 }
@@ -193,7 +203,7 @@ impl Outcome {
         let is_stuck = match (call.entry, &self.ending) {
             (Entry::Wake, Ending::Refusal { code, .. }) => *code != NO_ROOM_CODE,
             (Entry::Query, Ending::Answer(answer)) => {
-                call.input.starts_with(TURN_BEGINS) && answer.starts_with(FAULTY_TURN)
+                call.input.starts_with(TURN_BEGINS) && answer.starts_with(TURN_HOLDS)
             }
             _ => false,
         };
@@ -217,23 +227,35 @@ impl Outcome {
         self.fault().is_some()
     }
 
-    /// Compares two outcomes of one call. Two [`Ending::Fault`]s of one kind agree, since their messages hold line
-    /// numbers, which move between versions.
+    /// Compares two outcomes of one call. Whatever only identifies the code is no difference: the hash of the source in
+    /// a workflow's steps, and the text of a fault that both have, which holds line numbers. So two
+    /// [`Ending::Fault`]s of one kind agree, as do two faults with one code, and two turns that hold their run.
     #[must_use]
     pub fn differences(&self, other: &Self) -> Differences {
         let has_other_ending = !self.ending.agrees_with(&other.ending);
         if self.is_fault() || other.is_fault() {
-            return Differences { faults: has_other_ending, ..Differences::default() };
+            let is_shared =
+                self.is_fault() && other.is_fault() && self.ending.is_fault_like(&other.ending);
+            return Differences {
+                faults: has_other_ending && !is_shared,
+                ..Differences::default()
+            };
         }
         let is_comparable = !self.has_incomparable_writes && !other.has_incomparable_writes;
         let own_messages = self.messages.iter().map(Message::compared);
+        let has_other_rows = self.compared_writes().ne(other.compared_writes());
         Differences {
             answers: has_other_ending,
-            writes: is_comparable && (self.writes != other.writes || self.wake_ms != other.wake_ms),
+            writes: is_comparable && (has_other_rows || self.wake_ms != other.wake_ms),
             events: self.events != other.events,
             messages: own_messages.ne(other.messages.iter().map(Message::compared)),
             faults: false,
         }
+    }
+
+    fn compared_writes(&self) -> impl Iterator<Item = (&Vec<u8>, Option<Cow<'_, [u8]>>)> {
+        let writes = self.writes.iter();
+        writes.map(|(key, value)| (key, value.as_deref().map(|value| compared_row(key, value))))
     }
 
     /// Whether a replay with this outcome passes: it does not fault, and it either mends a recorded fault or agrees

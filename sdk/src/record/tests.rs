@@ -244,3 +244,53 @@ fn the_account_of_long_values_shows_where_they_differ() {
     assert!(account[1].ends_with("éold\"") && account[2].ends_with("énew\""), "{account:?}");
     assert!(account[1].len() < 300, "{account:?}");
 }
+
+/// A step of the source with the hash `code`.
+fn step(hash: u32, code: u32) -> String {
+    format!(r#"{{"base":7,"steps":[{{"method":"m","hash":{hash},"code":{code},"started_ms":1}}]}}"#)
+}
+
+fn decided(amount: u32, code: u32) -> Outcome {
+    let mut answer = b"$turn d\0".to_vec();
+    for part in [step(amount, code), "k".into(), format!("m [{amount}]"), String::new()] {
+        answer.extend((part.len() as u32).to_le_bytes());
+        answer.extend(part.into_bytes());
+    }
+    Outcome { ending: Ending::Answer(answer), ..Outcome::default() }
+}
+
+#[test]
+fn the_hash_of_the_source_is_no_difference_but_a_steps_argument_is() {
+    assert!(decided(1, 5).differences(&decided(1, 777)).is_empty());
+    assert_eq!(decided(1, 5).differences(&decided(2, 777)).names(), ["answers"]);
+    let account = decided(1, 5).account(&decided(2, 777), ["a", "b"]);
+    assert!(
+        account[2].starts_with(r#"  b  sends "m [2]" to "k"; decides {"steps""#),
+        "{account:?}"
+    );
+    for (key, is_of_run) in [("\x06k raftkv:workflows run", true), ("\x0c", true), ("\x08k", false)]
+    {
+        let wrote = |hash, code| {
+            changed(|it| {
+                it.writes = [(key.as_bytes().to_vec(), Some(step(hash, code).into_bytes()))].into()
+            })
+        };
+        assert_eq!(wrote(1, 5).differences(&wrote(1, 777)).is_empty(), is_of_run, "{key:?}");
+        assert_eq!(wrote(1, 5).differences(&wrote(2, 5)).names(), ["writes"], "{key:?}");
+    }
+}
+
+#[test]
+fn a_run_that_both_versions_hold_is_no_difference_and_names_its_places() {
+    let input = b"$turn n12345678\x0b\0\x01k\0\x01run\0\x01".to_vec();
+    let call = Call { entry: Entry::Query, input, ..Call::default() };
+    assert_eq!(call.describe(), r#"a turn of the workflow run "run" for the key "k""#);
+    let held = |line: u32| {
+        let answer = format!("$turn fat a.ts:2 (from b.ts:{line}, c.ts:4): Error: no");
+        Outcome { ending: Ending::Answer(answer.into()), ..Outcome::default() }.judged(&call)
+    };
+    assert!(held(38).differences(&held(39)).is_empty());
+    assert_eq!(decided(1, 5).differences(&held(39)).names(), ["faults"]);
+    assert_eq!(held(38).held_at(), ["at a.ts:2", "at b.ts:38", "at c.ts:4"]);
+    assert!(held(38).to_string().starts_with("holds its run: at a.ts:2"));
+}

@@ -14,7 +14,7 @@ use crate::methods::{MethodUse, method_at};
 use crate::module::Watcher;
 use crate::state::{Entry, Job, Phase};
 use crate::tap::is_fault;
-use crate::{abi, image, stack};
+use crate::{abi, image, stack, turn};
 
 /// What an interpreter may use to report its frames, beyond the limits of the call.
 const REPORT_FUEL: u64 = 200_000_000;
@@ -69,6 +69,9 @@ impl Instance {
             }
             (Visit::Trapped(_), _) => true,
             (_, Some(Err(failure))) => is_fault(failure, job.calls[position].is_wake),
+            (_, Some(Ok(response))) if job.entry == Entry::Query => {
+                turn::holds(&job.calls[position].payload, response)
+            }
             _ => false,
         };
         MethodUse { calls: 1, faults: has_faulted.into(), fuel: 0 }

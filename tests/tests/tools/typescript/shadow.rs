@@ -51,7 +51,10 @@ fn call_till(node: &Node, number: u64) {
 async fn a_trial_finds_a_bug_in_each_kind_of_call_and_has_no_effect() {
     let project = Project::new("till");
     project.build_as("0.2.0", &TILL.replace("SLIP: Int = 0", "SLIP: Int = 1"));
-    project.build_as("0.1.1", TILL);
+    // Each line moves, and the hash of the source changes.
+    let edited = TILL.replace("this.credits += amount", "this.credits = this.credits + amount");
+    assert_ne!(edited, TILL);
+    project.build_as("0.1.1", &format!("// A new first line.\n{edited}"));
     project.build_as("0.1.0", TILL);
     let api = MockEndpoint::start(|_| Some(Response::new(200)));
     let options = NodeOptions::new().shards(1).arg("--endpoints-file").arg(api.file("api", ""));
@@ -87,6 +90,7 @@ async fn a_trial_finds_a_bug_in_each_kind_of_call_and_has_no_effect() {
             fs::copy(project.folder.join(wrong.example(method)), project.folder.join(&file))
                 .unwrap();
             replay(&mut project.tool(&format!("replay {file} --module 0.1.0.wasm")), "same");
+            replay(&mut project.tool(&format!("replay {file} --module 0.1.1.wasm")), "same");
             let said = refusal(&mut project.tool(&format!("replay {file} --module 0.2.0.wasm")));
             assert!(said.contains("1 of 1 record failed"), "{said}");
         });
@@ -97,7 +101,7 @@ async fn a_trial_finds_a_bug_in_each_kind_of_call_and_has_no_effect() {
         fs::write(tests.join("till.test.ts"), include_str!("shadow/till.test.ts")).unwrap();
         stdout_of(&mut project.tool("test"));
     });
-    checks.run("the same code under a new version", || {
+    checks.run("an edit that changes no behaviour", || {
         trial(&project, node, "0.1.1", round).assert_passes("same", &CHANGED);
     });
     checks.run("no row, timer, message or outside call of the candidate", || {

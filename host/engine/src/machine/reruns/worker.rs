@@ -152,6 +152,7 @@ impl Worker {
                     );
                 }
                 call.backtrace = backtrace.lines();
+                call.backtrace.extend(draft.record.outcome.held_at());
                 draft.record.backtrace.clone_from(&call.backtrace);
             }
             call.record = draft.finish(&sample.fork)?;
