@@ -7,6 +7,7 @@
 //! - No result, state hash or stored row depends on this module. Its state is in memory.
 //! - A thread that applies entries or answers queries never waits for a rerun. The `queue` drops samples instead.
 
+mod bookkeeping;
 mod compare;
 mod kept;
 mod queue;

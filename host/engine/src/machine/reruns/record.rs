@@ -1,15 +1,15 @@
 //! Makes the file of a call from its rerun, and from the rows of its fork.
 //!
-//! *Invariant:* a record has no row of another object, unless a version or its migration has read that row. Authors
-//! commit records as tests.
+//! *Invariant:* a record has no row of another object, unless a version or its migration has read that row, or it is
+//! the place of a type's next timer. Authors commit records as tests.
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
 use raft_kv_sandbox::Rerun;
-use raft_kv_sdk::record::{Plugin, Ranges, Record};
+use raft_kv_sdk::record::{Entry, Plugin, Ranges, Record};
 use raft_kv_storage::{Fork, Slot, StorageError};
 
-use super::{sample::Sample, tap::KEY_BYTES};
+use super::{bookkeeping, sample::Sample, tap::KEY_BYTES};
 use crate::machine::activation::sdk_rows::{ObjectKeys, end_of};
 
 /// The text of one record.
@@ -64,7 +64,7 @@ impl Draft {
     /// The record with the rows that it knows, and with the other rows of a small object.
     pub(super) fn finish(&self, fork: &Fork) -> Result<Text, StorageError> {
         let text = match self.with_object(fork, SMALL_OBJECT_BYTES)? {
-            None => self.text_with(fork, self.record.known.clone())?,
+            None => self.text_with(fork, self.with_bookkeeping(fork, Ranges::default())?)?,
             whole => whole,
         };
         Ok(text.ok_or_else(|| {
@@ -94,15 +94,51 @@ impl Draft {
         if self.read(fork, &known, most_bytes)?.is_none() {
             return Ok(None);
         }
-        // The rows that a type's objects share name other objects, so the record only notes their absence.
+        if self.record.call.entry == Entry::Wake {
+            let timers = rows.iter().filter_map(|(key, value)| keys.timer(key, value));
+            timers.for_each(|timer| known.add_key(&timer.item));
+        }
+        // The rows that a type's objects share name other objects, so only their absence is noted here.
         for prefix in [keys.agenda(), keys.frontier(), keys.index_sweep()] {
             let shared = with_prefixes(Ranges::default(), [prefix.clone()]);
             if self.read(fork, &shared, SMALL_OBJECT_BYTES)?.is_some_and(|rows| rows.is_empty()) {
                 known = with_prefixes(known, [prefix]);
             }
         }
+        self.text_with(fork, self.with_bookkeeping(fork, known)?)
+    }
+
+    /// Adds the keys that the call has read, and the keys that the SDK reads if a mended call goes further.
+    fn with_bookkeeping(&self, fork: &Fork, mut known: Ranges) -> Result<Ranges, StorageError> {
         self.record.known.iter().for_each(|(start, end)| known.add(start, end));
-        self.text_with(fork, known)
+        let entry = &self.record.call.entry;
+        if *entry == Entry::Wake && bookkeeping::has_read_agenda(&known) {
+            bookkeeping::add_for_wake(&mut known, self.object.is_some(), |start, end| {
+                self.first_key(fork, start, end)
+            })?;
+        } else if *entry == Entry::Apply
+            && let Some((added, key)) = &self.object
+        {
+            // Setting a timer reads the agenda's head, and each run has a timer.
+            known.add_key(&ObjectKeys { added, key }.agenda());
+        }
+        Ok(known)
+    }
+
+    fn first_key(
+        &self,
+        fork: &Fork,
+        start: &[u8],
+        end: &[u8],
+    ) -> Result<Option<Vec<u8>>, StorageError> {
+        let (mut overlay, mut first) = (fork.overlay(), None);
+        overlay.begin(self.slot);
+        overlay.scan_open(0, start, Some(end), false)?;
+        overlay.scan_next(0, &mut |key, _| {
+            first = Some(key.to_vec());
+            ControlFlow::Break(())
+        })?;
+        Ok(first)
     }
 
     fn text_with(&self, fork: &Fork, known: Ranges) -> Result<Option<String>, StorageError> {
