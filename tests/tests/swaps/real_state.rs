@@ -186,4 +186,7 @@ fn a_trial_without_calls_stops_the_deployment_and_frees_the_versions_number() {
         assert!(said.contains("deleted prices 0.1.1 again"), "{said}");
     }
     tool(&node, "deploy next.wasm --accept add", 2, "--shadow");
+    let typo = "deploy next.wasm --keyspace a --shadow 1s --accept nonesuch";
+    let said = tool(&node, typo, 2, "neither version has the accepted method");
+    assert!(!said.contains("uploading"), "{said}");
 }

@@ -276,6 +276,7 @@ impl Deploy {
 
     /// A dry run gets here only for a shadow trial, in a keyspace that exists.
     async fn to(&self, client: &RaftKVClient, module: &[u8]) -> Result<Report, Failure> {
+        self.check_accepted(client, module).await?;
         let is_on_trial = self.shadow.duration.is_some() && !has_module(client, module).await?;
         let plugin = upload(client, module).await?;
         let keyspace = keyspace_name(self.keyspace.as_deref(), &plugin.name)?;

@@ -7,10 +7,13 @@ use std::{collections::BTreeMap, io, process, time::Duration};
 
 use clap::Args;
 use raft_kv_client::{
-    Activation, PollCallsResponse, RaftKVClient, Recording, duration, scripting::is_transient,
+    Activation, Error, PluginInfo, PollCallsResponse, RaftKVClient, Recording, duration,
+    scripting::is_transient,
 };
 use raft_kv_interface::Interface;
-use raft_kv_text::escape;
+use raft_kv_plugin_tool::describe;
+use raft_kv_sandbox::check_module;
+use raft_kv_text::{escape, to_stderr};
 use serde::Serialize;
 use serde_json::json;
 use tokio::{
@@ -18,7 +21,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{Deploy, Report};
+use super::{Deploy, Report, exists, keyspace_name};
 use crate::{Failure, output::warn, say, waiting::Waiting};
 use examples::{Example, Examples};
 use verdict::{Accepted, Counts, Verdict};
@@ -26,6 +29,8 @@ use verdict::{Accepted, Counts, Verdict};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The nodes end a trial 30 s after its last poll.
 const LONGEST_SILENCE: Duration = Duration::from_secs(20);
+/// Signals count as one for this long. `timeout` signals its child and the child's group.
+const ONE_INTERRUPT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub(super) struct Shadow {
@@ -77,7 +82,51 @@ impl Gaps {
     }
 }
 
+/// The interface of the keyspace's running version, unless that is a byte-level plugin.
+async fn running_interface(client: &RaftKVClient) -> Result<Option<Interface>, Error> {
+    let interface = match client.objects().describe().await {
+        Err(Error::OtherPlugin { .. }) => return Ok(None),
+        described => Interface::parse(described?.interface.as_bytes()),
+    };
+    interface.map(Some).map_err(|message| Error::BadResponse { message })
+}
+
 impl Deploy {
+    /// Refuses an accepted name that is a method of neither version.
+    pub(super) async fn check_accepted(
+        &self,
+        client: &RaftKVClient,
+        module: &[u8],
+    ) -> Result<(), Failure> {
+        let mut unknown = self.shadow.accepted.methods();
+        if unknown.is_empty() {
+            return Ok(());
+        }
+        let new = describe::interface_of(module).map_err(Failure::Plugin)?;
+        let mut known = Vec::from_iter(new.iter().flat_map(Interface::call_names));
+        unknown.retain(|name| !known.iter().any(|one| one == name));
+        if !unknown.is_empty()
+            && let Ok(info) = check_module(module)
+        {
+            let keyspace = keyspace_name(self.keyspace.as_deref(), &info.manifest.name)?;
+            if exists(client, &keyspace).await? {
+                let running = running_interface(&client.keyspace(&keyspace)).await?;
+                known.extend(running.iter().flat_map(Interface::call_names));
+                unknown.retain(|name| !known.iter().any(|one| one == name));
+            }
+        }
+        let Some(name) = unknown.first() else { return Ok(()) };
+        known.sort();
+        known.dedup();
+        let choice = match known.is_empty() {
+            true => "a byte-level plugin has '(command)' and '(query)'".to_owned(),
+            false => format!("the names are {}", escape(&known.join(", "))),
+        };
+        Err(Failure::Usage(format!(
+            "nothing was uploaded, because neither version has the accepted method {name:?}: {choice}"
+        )))
+    }
+
     /// Runs the trial, if the author has asked for one. Fails unless the deployment may go on.
     pub(super) async fn try_in_shadow(
         &self,
@@ -86,16 +135,26 @@ impl Deploy {
         report: &mut Report,
     ) -> Result<(), Failure> {
         let Some(time) = self.shadow.duration else { return Ok(()) };
+        // Only the running version names the methods of calls.
+        let has_methods = interface.is_some()
+            && !matches!(client.objects().describe().await, Err(Error::OtherPlugin { .. }));
         let mut examples = Examples::replacing_earlier(&self.source)?;
         let mut interrupts = Interrupts::catch()
             .map_err(|error| Failure::Here(format!("cannot catch Ctrl-C: {error}")))?;
         say(&format!("shadow trial for {}; Ctrl-C ends it", duration::format(time)))?;
         let (mut recording, mut gaps) = (client.admin().shadow(activation), Gaps::default());
-        let watched = tokio::select! {
-            watched = self.watch(&mut recording, time, &mut examples, &mut gaps) => watched,
-            () = interrupts.next() => Err(interrupted()),
+        let (watched, deaf_for) = tokio::select! {
+            watched = self.watch(&mut recording, time, &mut examples, &mut gaps) => {
+                (watched, Duration::ZERO)
+            }
+            () = interrupts.next() => (Err(interrupted()), ONE_INTERRUPT),
         };
-        interrupts.end_program();
+        let (PluginInfo { name, version, .. }, program) = (&report.plugin, &self.program);
+        let advice = format!(
+            "interrupted: {name} {version} may stay uploaded; unless it runs, \
+             `{program} plugin delete {name} {version}` frees its number"
+        );
+        interrupts.end_program(Instant::now() + deaf_for, advice);
         let last = match recording.stop().await {
             Ok(last) => last,
             Err(error) => return Err(watched.err().unwrap_or_else(|| error.into())),
@@ -103,7 +162,8 @@ impl Deploy {
         examples.keep(&last.calls)?;
 
         let (saved, gaps) = (examples.into_saved(), gaps.end_with(&last));
-        let trial = Trial::of((&last, gaps), interface, saved, &self.shadow.accepted);
+        let trial =
+            Trial::of((&last, gaps), (interface, has_methods), saved, &self.shadow.accepted);
         trial.show()?;
         examples::show(&trial.examples, &self.source)?;
         let ended = match trial.verdict {
@@ -187,10 +247,14 @@ impl Interrupts {
         }
     }
 
-    /// Lets the next signal end the program. Tokio never gives a signal its default action back.
-    fn end_program(mut self) {
+    /// Lets the first signal after `from` end the program. Tokio never gives a signal its default action back.
+    fn end_program(mut self, from: Instant, advice: String) {
         tokio::spawn(async move {
             self.next().await;
+            while Instant::now() < from {
+                self.next().await;
+            }
+            to_stderr(&advice);
             process::exit(130);
         });
     }
@@ -199,11 +263,12 @@ impl Interrupts {
 impl Trial {
     fn of(
         (last, gaps): (&PollCallsResponse, Vec<String>),
-        interface: Option<&Interface>,
+        (interface, has_methods): (Option<&Interface>, bool),
         examples: Vec<Example>,
         accepted: &Accepted,
     ) -> Self {
-        let methods = Vec::from_iter(last.methods.iter().map(Counts::of));
+        let methods =
+            Vec::from_iter(last.methods.iter().map(|one| Counts::of(one).in_plugin(has_methods)));
         let mut uncalled = Vec::from_iter(interface.into_iter().flat_map(Interface::call_names));
         uncalled.sort();
         uncalled.dedup();
@@ -238,8 +303,12 @@ impl Trial {
     }
 
     fn lack_of_evidence(&self) -> Failure {
-        let reason = match Counts::total(&self.methods).calls {
+        let total = Counts::total(&self.methods);
+        let reason = match total.calls {
             0 => "saw no call: send the keyspace some calls, or give --shadow more time".to_owned(),
+            _ if total.compared > 0 => "compared only wakes, or calls of no method: send the \
+                                        keyspace some calls, or give --shadow more time"
+                .to_owned(),
             calls => format!("could compare none of its {calls} calls: give --shadow more time"),
         };
         Failure::Here(format!("nothing was activated, because the shadow trial {reason}"))

@@ -7,6 +7,11 @@ use raft_kv_client::{MethodCounts, scripting::quoted};
 use raft_kv_text::escape;
 use serde::Serialize;
 
+/// The nodes count a wake under this name if it has called no method.
+const WAKE: &str = "(wake)";
+/// The names of all calls without a method.
+const KINDS: [&str; 5] = ["(command)", "(query)", "(message)", "(callback)", WAKE];
+
 /// The differences that the author intends.
 #[derive(Debug, Default, Args)]
 pub(super) struct Accepted {
@@ -22,6 +27,19 @@ pub(super) struct Accepted {
 }
 
 impl Accepted {
+    /// The given names that have to be methods or workflows.
+    pub(super) fn methods(&self) -> Vec<&str> {
+        let names = self.accept.iter().chain(&self.accept_faults).map(String::as_str);
+        names.filter(|name| !KINDS.contains(name)).collect()
+    }
+
+    /// The method's differing calls that no option covers.
+    fn unaccepted_calls_of(&self, one: &Counts) -> u64 {
+        let results = one.different.saturating_sub(one.faults);
+        u64::from(self.lacks_results_of(one)) * results
+            + u64::from(self.lacks_faults_of(one)) * one.faults
+    }
+
     /// Whether the method needs `--accept`. A new fault differs in nothing else, and a mended fault in its answer.
     fn lacks_results_of(&self, one: &Counts) -> bool {
         (one.different > one.faults || one.not_deterministic > 0)
@@ -54,6 +72,9 @@ pub(super) struct Counts {
     writes_not_compared: u64,
     /// The sampled calls that could not be compared, by reason.
     not_compared: BTreeMap<String, u64>,
+    /// Whether these calls run none of the author's methods, and so cannot make a trial pass.
+    #[serde(skip)]
+    is_incidental: bool,
 }
 
 impl Counts {
@@ -72,7 +93,14 @@ impl Counts {
             not_deterministic: counts.not_deterministic,
             writes_not_compared: counts.writes_not_compared,
             not_compared: counts.not_compared.clone().into_iter().collect(),
+            is_incidental: false,
         }
+    }
+
+    /// The same counts in a plugin with methods, or else in a byte-level plugin.
+    pub(super) fn in_plugin(self, has_methods: bool) -> Self {
+        let is_incidental = self.method == WAKE || (has_methods && KINDS.contains(&&*self.method));
+        Counts { is_incidental, ..self }
     }
 
     pub(super) fn total(all: &[Counts]) -> Self {
@@ -98,7 +126,7 @@ pub(super) enum Verdict {
     Accepted,
     /// Calls differ, or the running version is not deterministic.
     Differs,
-    /// No call was compared.
+    /// No call of a method or a workflow was compared; in a byte-level plugin, no call but wakes.
     Inconclusive,
 }
 
@@ -108,7 +136,7 @@ impl Verdict {
         let stops = |one: &Counts| accepted.lacks_results_of(one) || accepted.lacks_faults_of(one);
         if methods.iter().any(stops) {
             Verdict::Differs
-        } else if total.compared == 0 {
+        } else if methods.iter().all(|one| one.compared == 0 || one.is_incidental) {
             Verdict::Inconclusive
         } else if total.different + total.not_deterministic > 0 {
             Verdict::Accepted
@@ -161,7 +189,8 @@ pub(super) fn reservations(methods: &[Counts]) -> Vec<String> {
 
 /// Why a trial stops the deployment, and the options with which it would not.
 pub(super) fn objection(methods: &[Counts], accepted: &Accepted) -> (String, String) {
-    let reason = match Counts::total(methods).different {
+    let unaccepted: u64 = methods.iter().map(|one| accepted.unaccepted_calls_of(one)).sum();
+    let reason = match unaccepted {
         0 => "the running version is not deterministic".to_owned(),
         1 => "1 call differs".to_owned(),
         calls => format!("{calls} calls differ"),
@@ -223,14 +252,14 @@ mod tests {
         ];
         let faulty = ["checkout", "(command)"];
         let all = Accepted { accept_all: true, ..Accepted::default() };
-        for (accepted, options) in [
-            (accepting(&[], &[]), "--accept add,checkout --accept-faults 'checkout,(command)'"),
-            (all, "--accept-faults 'checkout,(command)'"),
-            (accepting(&["add"], &faulty), "--accept checkout"),
+        for (accepted, calls, options) in [
+            (accepting(&[], &[]), 6, "--accept add,checkout --accept-faults 'checkout,(command)'"),
+            (all, 2, "--accept-faults 'checkout,(command)'"),
+            (accepting(&["add"], &faulty), 2, "--accept checkout"),
         ] {
             assert_eq!(Verdict::of(&methods, false, &accepted), Verdict::Differs);
             let (reason, missing) = objection(&methods, &accepted);
-            assert_eq!((&*reason, &*missing), ("6 calls differ", options));
+            assert_eq!((reason, &*missing), (format!("{calls} calls differ"), options));
         }
         let accepted = accepting(&["add", "checkout"], &faulty);
         assert_eq!(Verdict::of(&methods, false, &accepted), Verdict::Accepted);
@@ -263,6 +292,19 @@ mod tests {
         let unsteady = Counts { compared: 0, not_deterministic: 12, ..same("add") };
         assert_eq!(Verdict::of(&[], false, &all), Verdict::Inconclusive);
         assert_eq!(Verdict::of(&[unsteady], false, &all), Verdict::Inconclusive);
+    }
+
+    #[test]
+    fn a_trial_that_compared_none_of_the_authors_code_is_inconclusive() {
+        let verdict = |method: &str, has_methods: bool| {
+            let methods = [same(WAKE), same(method)].map(|one| one.in_plugin(has_methods));
+            Verdict::of(&methods, false, &Accepted::default())
+        };
+        assert_eq!(verdict("(command)", true), Verdict::Inconclusive);
+        assert_eq!(verdict(WAKE, false), Verdict::Inconclusive);
+        assert_eq!(verdict("add", true), Verdict::Same);
+        assert_eq!(verdict("(query)", false), Verdict::Same);
+        assert_eq!(accepting(&["add", WAKE], &["ad"]).methods(), ["add", "ad"]);
     }
 
     #[test]
