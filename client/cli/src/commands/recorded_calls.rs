@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
 use raft_kv_client::{PollCallsResponse, RecordFolder, RecordedCall, Recording};
+use raft_kv_sdk::record::{self, Ending};
 use raft_kv_text::{escape, escape_bytes};
 use serde_json::{Value, json};
 use tokio::{
@@ -161,6 +162,23 @@ impl Listing {
     }
 }
 
+/// Only a call's record tells a refusal from a success.
+fn result_of(call: &RecordedCall) -> String {
+    if !call.fault.is_empty() {
+        return call.fault.clone();
+    }
+    match ending_of(call) {
+        Some(Ending::Answer(_)) => "ok".to_owned(),
+        Some(Ending::Refusal { message, .. }) => format!("refused: {message}"),
+        Some(Ending::Fault { message, .. }) => message,
+        None => "no fault".to_owned(),
+    }
+}
+
+fn ending_of(call: &RecordedCall) -> Option<Ending> {
+    record::Record::parse(call.record.as_bytes()).ok().map(|parsed| parsed.outcome.ending)
+}
+
 fn text_of(call: &RecordedCall, file: Option<&Path>, whole_backtrace: bool) -> String {
     let label = format!("{} {}", escape_bytes(&call.key), escape(&call.method));
     let cells = [
@@ -168,7 +186,7 @@ fn text_of(call: &RecordedCall, file: Option<&Path>, whole_backtrace: bool) -> S
         time_of(call.unix_ms),
         label.trim().to_owned(),
         escape(&call.plugin).into_owned(),
-        if call.fault.is_empty() { "ok".to_owned() } else { escape(&call.fault).into_owned() },
+        escape(&result_of(call)).into_owned(),
     ];
     let mut text = Vec::from_iter(cells.into_iter().filter(|cell| !cell.is_empty())).join("  ");
     for frame in call.backtrace.iter().take(if whole_backtrace { usize::MAX } else { 1 }) {
@@ -183,6 +201,10 @@ fn text_of(call: &RecordedCall, file: Option<&Path>, whole_backtrace: bool) -> S
 }
 
 fn json_of(call: &RecordedCall, file: Option<&Path>) -> Value {
+    let refusal = match ending_of(call) {
+        Some(Ending::Refusal { message, .. }) if call.fault.is_empty() => Some(message),
+        _ => None,
+    };
     let object = json!({
         "file": file.map(Path::to_string_lossy),
         "time": time_of(call.unix_ms),
@@ -190,6 +212,7 @@ fn json_of(call: &RecordedCall, file: Option<&Path>) -> Value {
         "method": call.method,
         "plugin": call.plugin,
         "fault": Some(&call.fault).filter(|fault| !fault.is_empty()),
+        "refusal": refusal,
         "backtrace": call.backtrace,
         "why_no_record": Some(&call.why_no_record).filter(|reason| !reason.is_empty()),
     });
@@ -221,6 +244,19 @@ mod tests {
         );
         assert_eq!(text_of(&call, None, true).lines().count(), 3);
         assert!(!json_of(&call, file).to_string().contains("secret"));
+    }
+
+    #[test]
+    fn only_a_call_that_succeeded_is_listed_as_ok() {
+        let listed = |ending: Ending| {
+            let outcome = record::Outcome { ending, ..record::Outcome::default() };
+            let text = record::Record { outcome, ..record::Record::default() }.to_string();
+            result_of(&message!(RecordedCall { record: text }))
+        };
+        assert_eq!(listed(Ending::Answer(Vec::new())), "ok");
+        let refusal = Ending::Refusal { code: 7, message: "too much".to_owned() };
+        assert_eq!(listed(refusal), "refused: too much");
+        assert_eq!(result_of(&RecordedCall::default()), "no fault");
     }
 
     #[test]

@@ -9,6 +9,8 @@ use raft_kv_text::build::{VERSION, in_development};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+const NO_QUERIES: &str = "all failed; the commands serve as queries unless --queries names a file";
+
 /// One object: the plugin's name and version, and the report's fields.
 pub fn json(plugin: &Manifest, report: &impl Serialize) -> String {
     let mut object = json!({ "plugin": plugin.name, "version": plugin.version });
@@ -32,7 +34,10 @@ pub fn text(plugin: &Manifest, report: &Report) -> String {
         ),
         row("commands one by one", &report.commands[0]),
         row(&format!("commands {} at a time", batch.batch), batch),
-        row("queries one by one", &report.queries),
+        match report.queries.failed < 1.0 {
+            true => row("queries one by one", &report.queries),
+            false => format!("{:<24}{NO_QUERIES}", "queries one by one"),
+        },
     ];
     lines.push(format!(
         "fuel a command    {} at least, {} for half of them, {} at most: {:.3} % of the limit",

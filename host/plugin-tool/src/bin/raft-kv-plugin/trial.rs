@@ -13,6 +13,7 @@ use raft_kv_plugin_tool::{
     toolchain,
 };
 use raft_kv_sandbox::{ModuleInfo, PluginEngine, PluginModule, Reuse, Tracer};
+use raft_kv_sdk::__private::timers;
 use raft_kv_text::to_stderr;
 
 use super::{
@@ -114,7 +115,9 @@ fn play(
     let mut tracer = None;
     while let Some((command, outcome)) = playback.step()? {
         if is_shown {
-            say(&format!("{}  {outcome}", label(&command, script, module.info())))?;
+            let text = outcome.to_string();
+            let text = if command.is_wake { wake_in_words(text) } else { text };
+            say(&format!("{}  {text}", label(&command, script, module.info())))?;
         }
         if is_shown && outcome.has_faulted() {
             let is_first = tracer.is_none();
@@ -180,6 +183,22 @@ pub(super) fn first_mismatch(
     Ok(None)
 }
 
+/// Replaces the one-letter answers of the SDK's timers in the text of a wake's outcome.
+fn wake_in_words(outcome: String) -> String {
+    let answers = [
+        (timers::IDLE, "finds no timer due"),
+        (timers::FIRED, "fires a timer"),
+        (timers::FAILED, "postpones the failed timer"),
+        (timers::FAILED_AGAIN, "postpones the failed timer again"),
+        (timers::PARKED, "parks the failed timer"),
+    ];
+    let worded = answers.into_iter().find_map(|(answer, words)| {
+        let rest = outcome.strip_prefix("answers ")?.strip_prefix(shown_bytes(answer).as_str())?;
+        Some(format!("{words}{rest}"))
+    });
+    worded.unwrap_or(outcome)
+}
+
 /// A command, with as much of it as the module can see.
 fn label(command: &Command, script: &Script, info: &ModuleInfo) -> String {
     if command.is_wake {
@@ -199,4 +218,20 @@ fn label(command: &Command, script: &Script, info: &ModuleInfo) -> String {
 fn show_plugin_log() {
     let lines = tracing_subscriber::fmt().with_env_filter("plugin=debug").with_writer(io::stderr);
     lines.fmt_fields(EscapedFields).with_ansi(false).without_time().with_target(false).init();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_sdks_answers_of_a_wake_become_words() {
+        let worded = |text: &str| wake_in_words(text.to_owned());
+        assert_eq!(worded(r#"answers "i""#), "finds no timer due");
+        assert_eq!(
+            worded(r#"answers "t"; writes "k" = "v""#),
+            r#"fires a timer; writes "k" = "v""#
+        );
+        assert_eq!(worded(r#"answers "it""#), r#"answers "it""#);
+    }
 }
