@@ -1,10 +1,20 @@
 //! The author's tool on real state: `test` and `bench` from a backup, and the share of `deploy`'s canary.
 
-use std::{fs, process::Command};
+use std::{
+    fs,
+    process::{Child, Command},
+};
 
-use raft_kv_tests::{Node, NodeOptions, binary};
+use raft_kv_tests::{
+    Node, NodeOptions, binary,
+    reruns::{WITHIN, beside, post},
+    wait_for,
+};
 
-use crate::reports::{says, shop, start};
+use crate::{
+    reports::{says, shop, start},
+    shadow::{self, succeeds},
+};
 
 const STORES: &str = "(call $store (global.get $len))";
 /// Answers the slot's price, and traps if there is none.
@@ -90,6 +100,52 @@ fn commands_begin_with_the_rows_of_a_backup_in_the_modules_layout() {
     tool(&node, "test 1.wasm --commands euros --from first", 2, "the backup cannot be used");
 }
 
+/// A process that is killed when this is dropped.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}
+
+#[test]
+fn commands_begin_with_an_encrypted_backup_or_the_newest_moment_of_a_continuous_backup() {
+    let node = start("prices", [prices("0.1.0", 1, STORES), prices("0.2.0", 2, STORES)]);
+    #[allow(deprecated, reason = "`age-keygen` makes X25519 keys by default")]
+    let key = age::x25519::Identity::generate();
+    #[allow(deprecated, reason = "as above")]
+    let (public, secret) = (key.to_public().to_string(), key.to_string());
+    write(&node, "public", public);
+    write(&node, "secret", age::secrecy::ExposeSecret::expose_secret(&secret));
+    write(&node, "1.wasm", prices("0.1.1", 1, ANSWERS));
+    let backup = |words: &str| {
+        let mut client = Command::new(binary("raft-kv-client"));
+        client.current_dir(node.folder()).env("RAFT_KV_ENDPOINTS", node.endpoint());
+        client.args(format!("--keyspace a backup {words} --recipients public").split(' '));
+        client
+    };
+    says(&node, "call seat 25", 0, "");
+    succeeds(&mut backup("create single"));
+    let follower = Running(backup("follow copy").spawn().unwrap());
+    let test = |price: u8, from: &str| format!("test 1.wasm --commands at{price} --from {from}");
+    // The copy's backup has the first price, and only its changes have the second.
+    for price in [25, 30] {
+        says(&node, &format!("call seat {price}"), 0, "");
+        write(&node, &format!("at{price}"), format!("@key seat\n?\n@answers {price}"));
+        wait_for(format!("the price {price} in the copy"), WITHIN, || {
+            let ran = shadow::tool(&node, &test(price, "copy --identity secret")).output();
+            ran.unwrap().status.success().then_some(())
+        });
+    }
+    drop(follower);
+    for (price, from) in [(25, "single"), (30, "copy")] {
+        tool(&node, &test(price, &format!("{from} --identity secret")), 0, "1 row in 1 of");
+        tool(&node, &test(price, from), 2, "it is encrypted");
+    }
+}
+
 #[test]
 fn deploy_says_beforehand_that_its_canary_is_the_whole_keyspace() {
     let node = NodeOptions::new().shards(1).start();
@@ -105,6 +161,22 @@ fn deploy_says_beforehand_that_its_canary_is_the_whole_keyspace() {
 }
 
 #[test]
+fn deploy_says_afterwards_that_no_live_call_has_reached_its_canary() {
+    let node = NodeOptions::new().shards(1).start();
+    for number in ["1", "2", "3"] {
+        write(&node, &format!("{number}.wasm"), shop(number));
+    }
+    tool(&node, "deploy 1.wasm", 0, "the new keyspace");
+    let deploy = |number: u8, words: &str| {
+        tool(&node, &format!("deploy {number}.wasm --allow-breaking --canary-time 1s"), 0, words)
+    };
+    deploy(2, "no live call succeeded");
+    let call = |_: u64| drop(post(&node, "shop/query/k", "?"));
+    let said = beside(call, || deploy(3, "runs shop 0.3.0"));
+    assert!(!said.contains("no live call"), "{said}");
+}
+
+#[test]
 fn a_trial_without_calls_stops_the_deployment_and_frees_the_versions_number() {
     let node = start("prices", [prices("0.1.0", 1, STORES), prices("0.2.0", 2, STORES)]);
     for (command, more) in [(STORES, ""), (ANSWERS, " --dry-run")] {
@@ -114,4 +186,7 @@ fn a_trial_without_calls_stops_the_deployment_and_frees_the_versions_number() {
         assert!(said.contains("deleted prices 0.1.1 again"), "{said}");
     }
     tool(&node, "deploy next.wasm --accept add", 2, "--shadow");
+    let typo = "deploy next.wasm --keyspace a --shadow 1s --accept nonesuch";
+    let said = tool(&node, typo, 2, "neither version has the accepted method");
+    assert!(!said.contains("uploading"), "{said}");
 }

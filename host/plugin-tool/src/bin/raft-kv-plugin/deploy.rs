@@ -14,6 +14,7 @@ use raft_kv_client::{
     scripting::is_switch,
     variables::{self, unless_empty},
 };
+use raft_kv_controller::ONLY_PROBES;
 use raft_kv_interface::Interface;
 use raft_kv_plugin_tool::describe;
 use raft_kv_proto::keyspace::check_keyspace_name;
@@ -275,6 +276,7 @@ impl Deploy {
 
     /// A dry run gets here only for a shadow trial, in a keyspace that exists.
     async fn to(&self, client: &RaftKVClient, module: &[u8]) -> Result<Report, Failure> {
+        self.check_accepted(client, module).await?;
         let is_on_trial = self.shadow.duration.is_some() && !has_module(client, module).await?;
         let plugin = upload(client, module).await?;
         let keyspace = keyspace_name(self.keyspace.as_deref(), &plugin.name)?;
@@ -296,6 +298,9 @@ impl Deploy {
             return say(&report.would_switch()).map(|()| report);
         }
         let operation = self.activate(&own, switch.activation, report.canary.as_ref()).await?;
+        if operation.message.contains(ONLY_PROBES) {
+            say(&format!("the canary did not test the new version's methods: {ONLY_PROBES}"))?;
+        }
         if let Some(undo) = operation.undo_advice(&self.program, &keyspace) {
             say(&undo)?;
         }
