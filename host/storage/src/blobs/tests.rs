@@ -248,8 +248,8 @@ fn incompressible_values_become_blobs_whose_sizes_and_space_are_kept_track_of() 
     let storage = open_large(folder.path(), None);
     put(&storage, 1, 0..2000, 1000);
     assert_about(storage.live_blob_bytes(), 2);
-    // This moves the values of slot 0, which were put before the choice.
-    put(&storage, 0, 0..1, 2000);
+    // A key inside the first table makes the compaction rewrite it, with the values from before the choice.
+    put(&storage, 0, 5000..5001, 2000);
     storage.db.compact_range(None::<&[u8]>, None::<&[u8]>);
     assert!(storage.live_blob_bytes() > 27 * MB);
     count(&storage);
