@@ -260,6 +260,12 @@ fn decided(amount: u32, code: u32) -> Outcome {
 }
 
 #[test]
+fn a_code_in_a_runs_result_is_compared() {
+    let result = br#"{"result":{"id":1,"hash":7,"code":500,"is_ok":true}}"#;
+    assert_eq!(*super::workflows::compared_row(b"raftkv:workflows", result), *result);
+}
+
+#[test]
 fn the_hash_of_the_source_is_no_difference_but_a_steps_argument_is() {
     assert!(decided(1, 5).differences(&decided(1, 777)).is_empty());
     assert_eq!(decided(1, 5).differences(&decided(2, 777)).names(), ["answers"]);

@@ -94,6 +94,13 @@ fn digits(bytes: &[u8]) -> usize {
     bytes.iter().take_while(|byte| byte.is_ascii_digit()).count()
 }
 
+/// Whether the last member is a step's `method`. A journal also has the author's JSON, which may have a `code`.
+fn ends_with_method(json: &[u8]) -> bool {
+    let Some(text) = json.strip_suffix(b"\"") else { return false };
+    let quote = text.iter().rposition(|byte| *byte == b'"');
+    quote.is_some_and(|quote| text[..quote].ends_with(b"\"method\":"))
+}
+
 fn without_source_hashes(mut json: &[u8]) -> Vec<u8> {
     let mut kept = Vec::with_capacity(json.len());
     while let Some(at) = find(json, MESSAGE_HASH) {
@@ -102,6 +109,7 @@ fn without_source_hashes(mut json: &[u8]) -> Vec<u8> {
         kept.extend_from_slice(before);
         let after = rest.strip_prefix(SOURCE_HASH).map(|hash| &hash[digits(hash)..]);
         json = after
+            .filter(|_| ends_with_method(&before[..at]))
             .filter(|after| NEXT_MEMBERS.iter().any(|next| after.starts_with(next)))
             .unwrap_or(rest);
     }
