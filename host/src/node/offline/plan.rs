@@ -192,9 +192,8 @@ impl<'a> Plan<'a> {
                     holders.insert(survivor.node_id.clone(), survivor.folder);
                 }
             }
-            let mut entry = PluginEntry::held_by(description?, holders);
-            entry.uploaded_ms = self.before.plugins.get(&id).map_or(0, |known| known.uploaded_ms);
-            Some((id, entry))
+            let entry = PluginEntry::held_by(description?, holders);
+            Some((id, entry.after_recovery(self.before.plugins.get(&id))))
         };
         wanted.into_iter().filter_map(entry).collect()
     }

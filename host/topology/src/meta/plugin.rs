@@ -70,6 +70,14 @@ impl PluginEntry {
         PluginEntry { description, holders, ..Self::default() }
     }
 
+    /// The same entry with the upload's time and the kept interfaces that the cluster knew before a recovery.
+    #[must_use]
+    pub fn after_recovery(self, known: Option<&Self>) -> Self {
+        let Some(known) = known else { return self };
+        let deleted_interfaces = known.deleted_interfaces.clone();
+        PluginEntry { uploaded_ms: known.uploaded_ms, deleted_interfaces, ..self }
+    }
+
     /// A node has left the cluster.
     pub(super) fn forget_node(&mut self, node: &str) {
         self.holders.remove(node);

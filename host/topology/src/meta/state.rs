@@ -229,6 +229,9 @@ impl MetaState {
             self.end(*source, Some(group));
         }
         self.note_run(&record.plugin);
+        if let Some(previous) = &record.previous {
+            self.note_run(previous);
+        }
         enter(&mut self.shards, record, released);
         true
     }
