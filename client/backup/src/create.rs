@@ -143,13 +143,14 @@ impl Plan {
     }
 
     pub(crate) async fn write(&self, source: &Source<'_>, options: &Options) -> Result<Manifest> {
-        let Scope { admin, cluster, keyspace, slots, events } = &self.scope;
+        let Scope { admin, cluster, keyspace, slots, events, paused } = &self.scope;
         let manifest = Manifest {
             keyspace: keyspace.clone(),
             events: events.clone(),
             created_unix_ms: source.unix_ms(),
             needs_users: self.needs_users,
             needs_credentials: self.needs_credentials,
+            paused: *paused,
             ..empty_manifest(cluster.cluster_id.clone(), *slots)
         };
         let (folder, base) = (self.folder.clone(), self.base.clone());
@@ -216,6 +217,7 @@ pub(crate) fn empty_manifest(cluster_id: String, slots: u32) -> Manifest {
         consistency: None,
         needs_users: false,
         needs_credentials: false,
+        paused: false,
         origin: None,
     }
 }

@@ -85,6 +85,10 @@ pub struct Manifest {
     /// Whether the source checked no users, and served only clients with a certificate.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_credentials: bool,
+    /// Whether the keyspace was [paused](crate::Options::paused), so that a restore pauses it too. The id does not
+    /// cover it. A backup of a [`Moment`](crate::Moment) does not record it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub paused: bool,
     /// Releases up to 0.3.0 do not record it, and the id does not cover it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) origin: Option<Origin>,
@@ -352,6 +356,7 @@ impl Manifest {
             id: Checksum(0),
             events: None,
             consistency: None,
+            paused: false,
             origin: None,
             ..self.clone()
         };

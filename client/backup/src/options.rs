@@ -126,6 +126,7 @@ impl Options {
     /// Sets whether a restored keyspace runs no timers, workflows, messages and outside calls until
     /// [`Admin::resume_keyspace`](raft_kv_client::Admin::resume_keyspace). It serves clients meanwhile. By default
     /// only [`replace`](crate::replace) and [`FromHistory`](crate::FromHistory) pause it. This requires feature level 6.
+    /// A backup of a [paused keyspace](crate::Manifest::paused) is restored paused in any case.
     pub fn paused(mut self, is_paused: bool) -> Self {
         self.is_paused = is_paused;
         self

@@ -113,7 +113,15 @@ pub(crate) async fn restore_verified(
     restore.take_step(Step::Seal, &shards).await?;
     restore.write_outcomes(&shards).await?;
     restore.scope.open(options).await?;
-    restore.take_step(Step::Open, &shards).await
+    restore.take_step(Step::Open, &shards).await?;
+    if manifest.paused && !options.is_paused {
+        let name = &restore.scope.keyspace.name;
+        options.warn(&format!(
+            "keyspace {name} is paused, as it was at the backup: its timers, workflows, messages and \
+             outside calls wait for `raft-kv-client keyspace resume {name}`"
+        ));
+    }
+    Ok(())
 }
 
 /// Closes the keyspace that a backup was taken of, if it exists, ahead of its turn in a set.

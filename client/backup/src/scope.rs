@@ -32,6 +32,8 @@ pub(crate) struct Scope {
     pub slots: u32,
     /// Its setting `events`, unless that is the default.
     pub events: Option<String>,
+    /// As of the look-up; false for a moment.
+    pub paused: bool,
 }
 
 impl Scope {
@@ -100,7 +102,7 @@ impl Scope {
         let (max_rate, max_bytes) = (found.max_rate, found.max_bytes);
         let keyspace = KeyspaceSettings { name: name.to_owned(), max_rate, max_bytes };
         let events = unless_default(found.events);
-        Ok(Scope { admin, cluster, keyspace, slots: found.slots, events })
+        Ok(Scope { admin, cluster, keyspace, slots: found.slots, events, paused: found.paused })
     }
 
     /// A keyspace with the settings that it had at a moment. Its shards are not those of the moment.
@@ -110,7 +112,7 @@ impl Scope {
         let (max_rate, max_bytes) = (info.max_rate, info.max_bytes);
         let keyspace = KeyspaceSettings { name: info.keyspace.clone(), max_rate, max_bytes };
         let events = unless_default(info.events.clone());
-        Ok(Scope { admin, cluster, keyspace, slots: info.slots, events })
+        Ok(Scope { admin, cluster, keyspace, slots: info.slots, events, paused: false })
     }
 
     pub(crate) fn is_default(&self) -> bool {

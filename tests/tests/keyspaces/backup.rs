@@ -370,7 +370,17 @@ async fn a_keyspace_keeps_its_id_and_quotas_and_goes_to_the_plugin_of_any_of_its
 
     let (copy, paused) = (client.keyspace("copy"), Options::new().paused(true));
     raft_kv_backup::restore(&copy, &shell.path("first"), &paused).await.unwrap();
+    shell.ok(&node, "backup create ~/all --all-keyspaces");
     for was_paused in [true, false] {
         assert_eq!(client.admin().resume_keyspace("copy").await.unwrap(), was_paused);
+    }
+
+    // Only the keyspaces that were paused at the backup come back paused.
+    let new = small_node().start();
+    let warnings = shell.ok(&new, "restore ~/all").stderr;
+    assert!(warnings.contains("keyspace resume copy"), "{warnings}");
+    let admin = new.client().await.admin();
+    for (name, was_paused) in [("copy", true), ("default", false)] {
+        assert_eq!(admin.resume_keyspace(name).await.unwrap(), was_paused, "{name}");
     }
 }

@@ -269,7 +269,7 @@ impl Restore<'_> {
             fresh_instances: parts.iter().any(|part| part.fresh_instances),
             shown_index,
             time_unix_ms,
-            paused: self.options.is_paused,
+            paused: self.options.is_paused || self.manifest.paused,
         }))
     }
 
