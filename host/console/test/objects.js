@@ -139,11 +139,13 @@ export function objectTests() {
     for (const key of ["%3Cb%3Ea", "other"])
       assert.equal((await cluster.ask(`POST /ks/faulty/objects/${key}/hold`, heavy)).status, 500);
     const page = await visit(t, "plugins/faulty");
-    await row(region(page, "Log"), /other\s*hold/).waitFor();
+    // A failure's backtrace follows a moment later, in a row with the same key and method.
+    const failure = (card, text) => row(region(page, card), text).filter({ hasNotText: "backtrace: " });
+    await failure("Log", /other\s*hold/).waitFor();
     await screenshot(page, "log");
-    await region(page, "Log").getByRole("link", { name: "<b>a" }).click();
-    await row(region(page, "Recent failures"), /hold.*fuel.*<b>a/).waitFor();
-    assert.equal(await row(region(page, "Recent failures"), "hold").count(), 1);
+    await failure("Log", "hold").getByRole("link", { name: "<b>a" }).click();
+    await failure("Recent failures", /hold.*fuel.*<b>a/).waitFor();
+    assert.equal(await failure("Recent failures", "hold").count(), 1);
     await screenshot(page, "object-failures");
   });
 

@@ -144,6 +144,13 @@ fn texts(cluster: &Cluster, target: &str) -> Vec<String> {
     lines.map(|line| line["text"].as_str().unwrap().to_owned()).collect()
 }
 
+/// The plugin's log without the backtraces, which follow their faults a moment later.
+fn without_backtraces(cluster: &Cluster) -> Vec<String> {
+    let mut lines = texts(cluster, "/admin/plugin-log");
+    lines.retain(|line| !line.starts_with("backtrace: "));
+    lines
+}
+
 #[test]
 fn one_node_gives_the_counters_and_the_plugin_log_of_all_and_names_those_that_are_missing() {
     let node = NodeOptions::new().shards(1).plugin_module(wat::parse_str(LOUD).unwrap());
@@ -170,19 +177,24 @@ fn one_node_gives_the_counters_and_the_plugin_log_of_all_and_names_those_that_ar
     let loud = plugins.find(|plugin| plugin["name"] == "loud").unwrap();
     assert_eq!(loud["commands"], json!({"ok": 2, "trap": 1}));
 
-    let lines = texts(&cluster, "/admin/plugin-log");
+    let lines = without_backtraces(&cluster);
     assert!(
         lines.len() == 3 && lines[..2] == ["one", "two"] && lines[2].contains("trap"),
         "{lines:?}"
     );
-    assert_eq!(texts(&cluster, "/admin/plugin-log?limit=2"), lines[1..]);
+    let (all, last) = wait_for("a read during which no backtrace arrives", PATIENCE, || {
+        let [before, last, after] =
+            ["", "?limit=2", ""].map(|query| texts(&cluster, &format!("/admin/plugin-log{query}")));
+        (before == after).then_some((after, last))
+    });
+    assert_eq!(last, all[all.len() - 2..]);
     assert_eq!(cluster.request(0, "POST", "/admin/keyspace", r#"{"keyspace":"b"}"#).status, 200);
     assert_eq!(texts(&cluster, "/ks/b/admin/plugin-log"), [""; 0]);
 
     cluster.kill(2);
     let without = activity(&cluster);
     assert!(without["missing"]["node3"].is_string() && without["nodes"]["node3"].is_null());
-    assert_eq!(texts(&cluster, "/admin/plugin-log"), lines);
+    assert_eq!(without_backtraces(&cluster), lines);
 
     // Only the node that runs a query has its line.
     for (place, query) in [(0, "first"), (1, "second")] {

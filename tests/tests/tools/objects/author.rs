@@ -118,7 +118,9 @@ async fn crates_use_the_logs_time_and_entropy_and_deploy_stops_a_version_that_br
     assert_eq!(call("empty tear").code, 3);
     let said =
         logs.wait_for("key \"empty\", method tear, at src/lib.rs:21:9: attempt to subtract", 1);
-    assert!(said.lines().count() == 3 && !said.contains('\x1b'), "{said}");
+    // The panic's backtrace follows a moment later.
+    let lines = said.lines().filter(|line| !line.contains("backtrace: "));
+    assert!(lines.count() == 3 && !said.contains('\x1b'), "{said}");
 
     assert_eq!(call("mine image kib=500").text(), "[2,0]\n");
     let module = fs::read(project.join("target/diary.wasm")).unwrap();
