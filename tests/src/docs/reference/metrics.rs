@@ -5,10 +5,13 @@ use std::time::Duration;
 use super::{code, prose, table};
 use crate::{ClusterOptions, Metrics, NodeOptions, wait_for};
 
-/// The labels of the metrics that have no series in a healthy, balanced cluster.
-const RARE: [(&str, &[&str]); 3] = [
+/// The labels of the metrics that have no series in a healthy, balanced cluster without objects.
+const RARE: [(&str, &[&str]); 6] = [
     ("raftkv_balancer_decisions_total", &["kind", "reason"]),
     ("raftkv_differences", &["entry", "node_id"]),
+    ("raftkv_method_calls_total", &["keyspace", "method"]),
+    ("raftkv_method_faults_total", &["keyspace", "method"]),
+    ("raftkv_method_fuel_total", &["keyspace", "method"]),
     ("raftkv_replicas_fenced_total", &["shard"]),
 ];
 
