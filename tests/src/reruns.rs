@@ -186,6 +186,17 @@ pub fn assert_stack(text: &str, functions: &[&str]) {
     assert!(has_stack(text, functions), "no backtrace has {functions:?}:\n{text}");
 }
 
+/// Runs `raft-kv-plugin test`, and expects such a backtrace beside its output, which has one line for each command.
+///
+/// # Panics
+/// If the tool fails, or the backtrace lacks one of the functions.
+#[track_caller]
+pub fn assert_tested_stack(test: &mut Command, functions: &[&str]) {
+    let ran = Ran::of(test);
+    assert!(ran.code == 0 && !ran.text().contains("\n    at "), "{}{}", ran.text(), ran.stderr);
+    assert_stack(&ran.stderr, functions);
+}
+
 /// Makes a call with `raft-kv-client` that has to fault, and waits for its backtrace in `plugin logs`.
 ///
 /// # Panics

@@ -23,7 +23,8 @@ interface Natives {
   randomBytes(count: number): Uint8Array;
 }
 
-export const { natives } = host as unknown as { natives: Natives };
+// Tests load the library in Node.js, which has no host, and call none of these.
+export const { natives } = Object(host) as { natives: Natives };
 
 export const { DOMException } = globalThis as unknown as { DOMException: new (message: string, name: string) => Error };
 

@@ -5,7 +5,7 @@ use std::fs;
 use raft_kv_tests::{
     Metrics, NodeOptions,
     cli::{self, Ran},
-    reruns::{Checks, WITHIN, assert_logged_stack, assert_stack, post, replay},
+    reruns::{Checks, WITHIN, assert_logged_stack, assert_tested_stack, post, replay},
     wait_for,
 };
 
@@ -46,7 +46,7 @@ fn faults_name_their_functions_and_replay_and_methods_have_profiles_and_metrics(
     for (line, call, stack) in FAULTS {
         checks.run(&format!("{call} in test"), || {
             write(line);
-            assert_stack(&stdout_of(&mut project.tool("test 0.1.0.wasm")), &stack);
+            assert_tested_stack(&mut project.tool("test 0.1.0.wasm"), &stack);
         });
         checks.run(&format!("{call} in plugin logs"), || {
             assert_logged_stack(&node, "cart", &format!("object call c1 {call}"), &stack);

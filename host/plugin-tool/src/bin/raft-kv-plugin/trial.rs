@@ -128,7 +128,7 @@ fn play(
             let backtrace = playback.backtrace(tracer, &command)?;
             // The advice for a module without names is given once.
             if is_first || backtrace.advice().is_none() {
-                backtrace.lines().iter().try_for_each(|line| say(&format!("    {line}")))?;
+                backtrace.lines().iter().for_each(|line| to_stderr(&format_args!("    {line}")));
             }
         }
         if command.is_wake {

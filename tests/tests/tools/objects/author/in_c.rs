@@ -4,7 +4,7 @@ use std::{fs, path::Path, process::Command};
 
 use raft_kv_tests::{
     Cluster,
-    reruns::{Checks, Trial, assert_logged_stack, assert_stack, post},
+    reruns::{Checks, Trial, assert_logged_stack, assert_tested_stack, post},
     workspace,
 };
 
@@ -45,7 +45,7 @@ async fn faults_in_c_name_their_functions_and_the_counter_agrees_with_itself() {
         let stack = [function, "checkout"];
         checks.run(&format!("{command} in test"), || {
             fs::write(folder.join("commands.txt"), command).unwrap();
-            assert_stack(&stdout_of(&mut tool(folder, "test faults.wasm")), &stack);
+            assert_tested_stack(&mut tool(folder, "test faults.wasm"), &stack);
         });
         checks.run(&format!("{command} in plugin logs"), || {
             assert_logged_stack(node, "faults", &format!("call k {command}"), &stack);

@@ -5,7 +5,7 @@ use std::{env, fs, path::Path, process::Command};
 use raft_kv_tests::{
     Cluster, Node, NodeOptions,
     cli::Ran,
-    reruns::{Checks, Trial, assert_logged_stack, assert_stack, post, replay},
+    reruns::{Checks, Trial, assert_logged_stack, assert_tested_stack, post, replay},
 };
 
 use super::edit;
@@ -103,7 +103,7 @@ fn a_trial_stops_a_bug_whose_example_replays_offline_and_faults_name_their_funct
     for (method, argument, value, function) in FAULTS {
         checks.run(&format!("{method} in test"), || {
             write("commands.txt", &format!(r#"{method} {{"{argument}": {value}}}"#));
-            assert_stack(&stdout_of(&mut tool(project, "test running.wasm")), &[function, method]);
+            assert_tested_stack(&mut tool(project, "test running.wasm"), &[function, method]);
         });
         checks.run(&format!("{method} in plugin logs"), || {
             let call = format!("object call k {method} {argument}={value}");

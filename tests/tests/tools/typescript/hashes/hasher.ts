@@ -1,4 +1,4 @@
-import { type HashAlgorithm, type Int, digest, hmac } from "raftkv-plugin";
+import { type Cx, type HashAlgorithm, type Int, digest, hmac } from "raftkv-plugin";
 
 const hex = (bytes: Uint8Array): string => Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
 /** A view that does not begin at the start of its buffer. */
@@ -17,7 +17,7 @@ export default class Hasher {
   }
 
   /** The callbacks of promises run before the fields are stored. */
-  standard(hash: string, secret: string, text: string): void {
+  standard(_cx: Cx, hash: string, secret: string, text: string): void {
     const { subtle } = crypto;
     const shown = (buffer: ArrayBuffer): string => hex(new Uint8Array(buffer));
     void subtle

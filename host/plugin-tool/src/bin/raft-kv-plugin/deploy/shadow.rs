@@ -297,7 +297,7 @@ impl Trial {
     fn refusal(&self, accepted: &Accepted) -> Failure {
         let (reason, options) = verdict::objection(&self.methods, accepted);
         let message = format!(
-            "nothing was activated, because {reason}: mend the code, or add {options} if that is intended"
+            "nothing was activated, because {reason}: add {options} if that is intended, or else mend the code"
         );
         Failure::Plugin(message).with(json!({ "code": "shadow_differs" }))
     }
