@@ -262,7 +262,7 @@ fn decided(amount: u32, code: u32) -> Outcome {
 #[test]
 fn a_code_in_a_runs_result_is_compared() {
     let result = br#"{"result":{"id":1,"hash":7,"code":500,"is_ok":true}}"#;
-    assert_eq!(*super::workflows::compared_row(b"raftkv:workflows", result), *result);
+    assert_eq!(*workflows::compared_row(b"raftkv:workflows", result), *result);
 }
 
 #[test]
