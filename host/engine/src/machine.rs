@@ -60,6 +60,7 @@ mod outcomes;
 mod overlays;
 mod plugin_storage;
 mod plugins;
+mod priorities;
 mod query;
 mod query_storage;
 mod replicas;
@@ -126,6 +127,7 @@ pub use object::{MAX_OBJECT_BYTES, ObjectReceipt, ObjectRestore, Obstacle, PastO
 use overlays::Overlays;
 pub use plugin_storage::OverlayStorage;
 pub use plugins::{ExecutorCounts, PluginFileError, PluginStore, plugin_id};
+use priorities::Priorities;
 pub use query::{Freshness, Query, QueryError, QueryReplies, QueryReply, ShardReader};
 pub use query::{PluginLabel, RowBlock, RowKind, ShardRows};
 pub use query_storage::MAX_SCAN_TIME;
@@ -362,6 +364,7 @@ pub struct Machine {
     appliers: ExecutorPool,
     overlays: Overlays,
     applying: Applying,
+    priorities: Priorities,
     /// For queries on the threads that receive them.
     inline_readers: InlineReaders,
     /// For short queries that would hold those threads up.
@@ -441,6 +444,7 @@ impl Machine {
                 executors - 2 * threads.servers - extra_cores - usize::from(has_reserve),
             ),
             applying: Applying::default(),
+            priorities: Priorities::new(has_extra),
             inline_readers: InlineReaders::new(plugins.engine().clone(), threads.servers),
             helpers: InlineReaders::new(plugins.engine().clone(), extra_cores),
             extra_cores,

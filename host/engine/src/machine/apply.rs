@@ -29,6 +29,7 @@ use super::{
     locks::LockChanges,
     log_tail::Writer,
     outcomes::Outcomes,
+    priorities::Work,
     reruns::ShardTap,
     restore::apply_rows,
     sessions::BatchRows,
@@ -353,7 +354,8 @@ impl Machine {
         let (outcome, _) = self
             .appliers
             .run_for(shard.tenant(), |executor| {
-                executor.tapped(&mut tap).apply_traced(module, limits, calls, overlay)
+                let job = || executor.tapped(&mut tap).apply_traced(module, limits, calls, overlay);
+                self.priorities.run(Work::Commands(shard.tenant()), asked, job)
             })
             .map_err(|error| fail(&error))?;
         let BatchOutcome {

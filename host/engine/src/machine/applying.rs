@@ -19,7 +19,12 @@ const EXCESS_FUEL: u64 = 4_000_000;
 /// The ordinary fuel per command.
 const ORDINARY_FUEL: u64 = 10_000;
 /// How long a shard then counts as expensive.
-const EXPENSIVE_FOR: Duration = Duration::from_secs(60);
+pub(super) const EXPENSIVE_FOR: Duration = Duration::from_secs(60);
+
+/// Whether a batch of this many commands is expensive.
+pub(super) fn is_expensive(fuel: u64, commands: usize) -> bool {
+    fuel >= EXCESS_FUEL + ORDINARY_FUEL * commands as u64
+}
 
 /// The fuel by which a batch is scheduled. Tombstones cost no fuel, so the time of its scans counts
 /// instead where that is more, at a unit a nanosecond. It differs between replicas and decides no result.
@@ -28,7 +33,7 @@ pub(super) fn scheduling_fuel(fuel: u64, scan_time: Duration) -> u64 {
 }
 
 /// The monotonic time to within some milliseconds, which is much cheaper to read than the exact one.
-fn coarse_now() -> Duration {
+pub(super) fn coarse_now() -> Duration {
     #[cfg(target_os = "linux")]
     const CLOCK: ClockId = ClockId::MonotonicCoarse;
     #[cfg(not(target_os = "linux"))]
@@ -91,7 +96,7 @@ impl Applying {
     }
 
     pub(super) fn note_fuel(&self, group: GroupId, fuel: u64, commands: usize) {
-        if fuel >= EXCESS_FUEL + ORDINARY_FUEL * commands as u64 {
+        if is_expensive(fuel, commands) {
             self.expensive.lock().insert(group, Instant::now());
         }
     }

@@ -85,6 +85,7 @@ impl LatestRead {
                 meter.count_queries(1, started.elapsed());
                 tally.count_query(&result, is_probe);
                 machine.applying.note_output(output_bytes);
+                machine.priorities.note_use(shard.tenant());
                 let time_ms = asked_context.then_some(applied.time_ms);
                 LatestReply { reply: reply_of(result), time_ms }
             }

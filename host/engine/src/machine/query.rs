@@ -23,6 +23,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{
     Machine, Shard, ShardPlugin, environment_of,
     inline_readers::InlineReaders,
+    priorities::Work,
     query_storage::{QueryStorage, ScanTimeOver, ScanTimes},
     reruns::ShardTap,
     sessions,
@@ -305,7 +306,10 @@ impl ShardReader {
         };
         let outcome = match readers {
             Some(readers) => readers.run(|reader| run(&mut reader.executor)),
-            None => self.machine.long_readers.run_for(self.shard.tenant(), run),
+            None => self.machine.long_readers.run_for(self.tenant(), |executor| {
+                let work = Work::Reads(self.tenant());
+                self.machine.priorities.run(work, queries.len(), || run(executor))
+            }),
         };
         if outcome.as_ref().is_err_and(is_incomplete) {
             if !inline {
@@ -322,6 +326,7 @@ impl ShardReader {
         }
         if inline {
             self.machine.applying.note_output(outcome.output_bytes);
+            self.machine.priorities.note_use(self.tenant());
         }
         self.check_present()?;
         let mut results = outcome.results.into_iter();

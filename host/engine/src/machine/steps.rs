@@ -23,6 +23,7 @@ use super::{
     headroom::MeasuredBatch,
     locks::LockChanges,
     outcomes::fold,
+    priorities::Work,
     reruns::ShardTap,
     sessions::{Admission, answer_again},
     wakes::{BatchWakes, Woken},
@@ -238,16 +239,17 @@ impl Steps<'_> {
     pub(super) fn run(
         &mut self,
         kind: CallKind,
-        job: impl FnOnce(Tapped<'_>, Box<OverlayStorage>) -> Result<(BatchOutcome, u64), HostError>,
+        job: impl FnOnce(Tapped<'_>, Box<OverlayStorage>) -> Result<(BatchOutcome, u64), HostError>
+        + Send,
     ) -> Result<(PluginResult, Events), HostError> {
         let overlay = self.overlay.take().expect("only a running call has it");
         let (meter, started) = (&self.plugin.meter, Instant::now());
-        let mut tap =
-            ShardTap::new(self.machine, self.shard).keeping_faults(kind != CallKind::Retried);
-        let (mut outcome, cost) = self
-            .machine
-            .appliers
-            .run_for(self.shard.tenant(), |executor| job(executor.tapped(&mut tap), overlay))?;
+        let (machine, tenant) = (self.machine, self.shard.tenant());
+        let mut tap = ShardTap::new(machine, self.shard).keeping_faults(kind != CallKind::Retried);
+        let (mut outcome, cost) = machine.appliers.run_for(tenant, |executor| {
+            let job = || job(executor.tapped(&mut tap), overlay);
+            machine.priorities.run(Work::Commands(tenant), 1, job)
+        })?;
         let storage: Box<dyn Any> = outcome.storage;
         self.overlay = Some(storage.downcast().expect("the executor gives back what it was given"));
         for end in outcome.run_ends {

@@ -12,8 +12,8 @@ use raft_kv_storage::{Overlay, Slot};
 use raft_kv_topology::mail::Letter;
 
 use super::{
-    Machine, OverlayStorage, Query, QueryError, ShardPlugin, ShardReader, query::call_of,
-    reruns::ShardTap,
+    Machine, OverlayStorage, Query, QueryError, ShardPlugin, ShardReader, priorities::Work,
+    query::call_of, reruns::ShardTap,
 };
 
 /// After this time a turn lets other keyspaces have its executor.
@@ -81,7 +81,9 @@ impl ShardReader {
         while taken.is_none() && is_wanted() {
             taken = self.machine.long_readers.run_for(self.tenant(), |executor| {
                 let started = Instant::now();
-                let taken = turn.advance(executor, Some(started + SLICE));
+                // The slice begins when its thread does, which may have to wait for a core.
+                let job = || turn.advance(executor, Some(Instant::now() + SLICE));
+                let taken = self.machine.priorities.run(Work::Reads(self.tenant()), 1, job);
                 meter.count_queries(0, started.elapsed());
                 taken
             })?;
