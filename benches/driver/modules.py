@@ -49,11 +49,12 @@ def build(bench: Bench, plugin: Plugin, programs: Path | None = None) -> Path:
     return module
 
 
-def deploy(bench: Bench, cluster: Cluster, module: Path, shards: int = 1, keyspace: str = "") -> str:
+def deploy(bench: Bench, cluster: Cluster, module: Path, shards: int = 1, keyspace: str = "", *, fuel: int = 0) -> str:
     """Creates a keyspace, by default with the plugin's name, and returns the path of its objects."""
     keyspace = keyspace or module.stem
     run(raftkv.client(bench, cluster, "plugin", "upload", module))
-    run(raftkv.client(bench, cluster, "keyspace", "create", keyspace, "--plugin", module.stem, "--shards", shards))
+    terms = ["--plugin", module.stem, "--shards", str(shards), *(["--fuel", str(fuel)] if fuel else [])]
+    run(raftkv.client(bench, cluster, "keyspace", "create", keyspace, *terms))
     raftkv.wait_until_serving(cluster)
     return f"/ks/{keyspace}/objects"
 

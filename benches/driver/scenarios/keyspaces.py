@@ -22,6 +22,8 @@ from tables import ERRORS, figure, grid, system, work
 from .figures import idle
 
 BURNERS, CREATORS, RATE = 8, 16, 1000
+# A round must be long enough for many commands.
+BURNT_FUEL = 100_000_000
 VICTIMS = {"`default`": "default", "another `kv` keyspace": "cache"}
 # Nodes that share a machine each take its cores for their own.
 SIZES = {3: "three nodes", 1: "one node"}
@@ -66,7 +68,7 @@ def beside_burners(cluster: Cluster, puts: Measure) -> Figures:
 def neighbours(bench: Bench, cluster: Cluster) -> None:
     module = bench.folder("plugin") / "burn.wasm"
     module.write_bytes(ENDLESS)
-    modules.deploy(bench, cluster, module, BURNERS)
+    modules.deploy(bench, cluster, module, BURNERS, fuel=BURNT_FUEL)
     run(raftkv.client(bench, cluster, "keyspace", "create", "cache", "--shards", 4))
     for title, keyspace in VICTIMS.items():
         flags = [*load.small(bench.options, "put", 100), *load.CLIENT, "--rate", RATE, "--keyspace", keyspace]
@@ -107,7 +109,8 @@ def describe(results: Results) -> Section:
         f"Keyspaces are created on three nodes, {CREATORS} at a time.",
         grid(results, results.cases("many"), costs, text_columns=0),
         (
-            f"A busy neighbour has {BURNERS} shards and as many callers, and each of its commands uses all its fuel.\n"
+            f"A busy neighbour has {BURNERS} shards and as many callers, and each of its commands uses all its fuel,\n"
+            f"{BURNT_FUEL:,} units. "
             f"Latencies are in milliseconds, at {RATE:,} puts a second for {results.options.duration:g} s; "
             f"rounds: {results.options.rounds}."
         ),

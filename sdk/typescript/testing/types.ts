@@ -29,7 +29,7 @@ export type EventOf<T> = {
 export interface Settings {
   /** The keyspace's configuration, at most 4 KiB. */
   config?: string;
-  /** The fuel of one call. */
+  /** The fuel of one call; by default that of a new keyspace. */
   fuel?: number;
   /** The memory of one call. */
   memoryBytes?: number;

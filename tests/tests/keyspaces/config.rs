@@ -61,7 +61,7 @@ fn a_refused_configuration_is_set_only_by_force_or_by_a_restore() {
                 2,
                 "refuses an empty configuration",
             ),
-            ("keyspace create a --plugin picky --version 3.0.0", 2, "fuel"),
+            ("keyspace create a --plugin picky --version 3.0.0 --fuel 1000000", 2, "fuel"),
             ("keyspace create a --plugin picky --version 4.0.0", 2, "must be a function"),
             ("keyspace create a --plugin picky --version 1.0.0 --config no --shards 2", 0, ""),
             ("--keyspace a plugin activate picky 2.0.0 --dry-run", 4, refusal),

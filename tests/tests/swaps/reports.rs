@@ -117,6 +117,8 @@ fn deploy_stops_at_a_break() {
 #[test]
 fn limits_survive_an_activation_that_names_none() {
     let node = start("vers", [1, 2].map(|number| Version::new(number).module()));
+    says(&node, "plugin activate vers 0.2.0", 0, "");
+    says(&node, "keyspace show a", 0, "2000000000, memory 64");
     says(&node, "plugin activate vers 0.1.0 --fuel 7000000 --memory-bytes 32MiB", 0, "");
     says(&node, "plugin activate vers 0.1.0 --fuel 8000000 --shards a.1", 0, "");
     says(&node, "plugin activate vers 0.2.0", 0, "");

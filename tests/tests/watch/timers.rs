@@ -193,7 +193,7 @@ async fn a_slot_with_a_backlog_gets_many_wakes_in_one_entry() {
 async fn spinning_and_failing_slots_hold_up_no_other_timer() {
     let node = ticker().start();
     let client = node.client().await;
-    run(&node, "keyspace create greedy --plugin ticker --shards 12");
+    run(&node, "keyspace create greedy --plugin ticker --shards 12 --fuel 100000000");
     for key in 0..300 {
         client.apply(key.to_string(), "spin").await.unwrap();
         let spun = node.http().request("POST", &format!("/ks/greedy/apply/{key}"), b"spin");

@@ -116,7 +116,7 @@ pub struct CreateKeyspace {
     pub keep_access: bool,
     #[command(flatten)]
     pub config: Config,
-    /// The fuel limit of each command (default: the cluster's).
+    /// The fuel limit of each command (default: 2000000000, or 100000000 for a shipped plugin).
     #[arg(long, value_name = "N")]
     pub fuel: Option<u64>,
     /// The memory limit of a plugin instance, such as 128MiB (default: the cluster's).

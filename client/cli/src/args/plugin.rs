@@ -151,7 +151,7 @@ pub struct Activate {
         requires = "canary"
     )]
     pub canary_time: Duration,
-    /// The fuel limit of each command; 0 for the cluster's (default: unchanged).
+    /// The fuel limit of each command; 0 for 100000000 (default: unchanged).
     #[arg(long, value_name = "N")]
     pub fuel: Option<u64>,
     /// The memory limit of a plugin instance, such as 128MiB; 0 for the cluster's (default: unchanged).

@@ -15,6 +15,7 @@ use raft_kv_storage::Allowance;
 use raft_kv_topology::{
     fuel_advice::{self, ANY_ACTIVATION},
     mail::{Failure, Outcome, origin_of_callback, origin_of_message},
+    meta::NEW_KEYSPACE_FUEL,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -321,6 +322,7 @@ impl Keyspace {
 
     pub(super) fn activate(&mut self, next: Rc<Version>, activation: Activation) -> Result<()> {
         let Activation { config, fuel, memory_bytes, allow_breaking, finish } = activation;
+        let fuel = if fuel == 0 { NEW_KEYSPACE_FUEL } else { fuel };
         let (config, allowance) =
             (Bytes::from(config), Allowance { fuel, memory_bytes, fresh_instances: false });
         self.index += 1;

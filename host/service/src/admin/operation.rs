@@ -173,6 +173,7 @@ impl OperationFront {
                 self.shards.try_rebuild(shard, from, *force).await?;
             }
             Request::CreateKeyspace(creation) if !is_repeated => {
+                self.switches.fill_in_fuel(creation).await;
                 self.keyspaces.prepare_keyspace(call, creation).await?
             }
             Request::DeleteKeyspace(deletion) => check_name(&deletion.name)?,

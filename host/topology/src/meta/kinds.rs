@@ -30,7 +30,9 @@ pub use activate::{
 };
 pub use add_plugin::AddPlugin;
 pub use create::{Create, CreateRequest, CreateStep};
-pub use create_keyspace::{CreateKeyspace, CreateKeyspaceRequest, MAX_FIRST_SHARDS, MAX_KEYSPACES};
+pub use create_keyspace::{
+    CreateKeyspace, CreateKeyspaceRequest, MAX_FIRST_SHARDS, MAX_KEYSPACES, NEW_KEYSPACE_FUEL,
+};
 pub use delete::{Delete, DeleteRequest};
 pub use delete_keyspace::{DeleteKeyspace, DeleteKeyspaceRequest, DeleteKeyspaceStep};
 pub use merge::{Merge, MergeRequest, MergeStep, why_no_merge};

@@ -59,7 +59,7 @@ struct CreateKeyspace {
     shards: Option<u32>,
     /// The plugin's configuration, at most 4 KiB.
     config: Option<String>,
-    /// Fuel for each command; 0 for the default.
+    /// Fuel for each command; 0 for the default of a new keyspace.
     #[serde(default, deserialize_with = "json::whole")]
     fuel: Option<u64>,
     /// Memory of an instance; 0 for the default.

@@ -21,7 +21,7 @@ use crate::{
     normalized,
 };
 
-/// The most fuel that shards can give each command: forty times the default, a few seconds.
+/// The most fuel that shards can give each command: a few seconds.
 pub const MAX_FUEL_PER_COMMAND: u64 = 4_000_000_000;
 /// The most memory that shards can give an instance: sixteen times the default.
 pub const MAX_INSTANCE_BYTES: u64 = 1 << 30;

@@ -55,6 +55,10 @@ pub struct CreateKeyspace {
     pub split_off: Vec<GroupId>,
 }
 
+/// The fuel that a node writes into a creation that names none. TypeScript's parsers of Markdown and YAML need up
+/// to 50 million units for each kB, and this is to cover 32 kB. A stored fuel of 0 means the sandbox's default.
+pub const NEW_KEYSPACE_FUEL: u64 = 2_000_000_000;
+
 /// The stored number of its step.
 const CREATE_SHARDS: i32 = 20;
 

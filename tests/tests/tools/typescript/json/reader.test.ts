@@ -5,7 +5,8 @@ import { testObjects } from "raftkv-plugin/testing";
 import type Reader from "../src/index.js";
 import { parse } from "../target/sdk/testing/values.js";
 
-const start = () => testObjects<Reader>();
+// The fuel of `default` and of older keyspaces is the lowest default.
+const start = () => testObjects<Reader>(undefined, { fuel: 100_000_000 });
 
 /** The longest array of these items within so many KiB, less some room for names and headers. */
 function list(item: (place: number) => string, kib: number): [json: string, length: number] {
