@@ -318,7 +318,8 @@ fn on_answer(
         {
             let told = String::from_utf8_lossy(&refused.data);
             let error = entry.tried.as_ref().map_or(&*told, |(_, error)| error);
-            let cause = format!("step {}, {}, failed: {error}", step + 1, entry.describe());
+            let (what, target) = (entry.describe(), &entry.target);
+            let cause = format!("step {}, {what}, failed at {target:?}: {error}", step + 1);
             let is_stopped = entry.is_stopped || journal.owes_cancel;
             journal.hold(context.time_ms(), &cause);
             journal.turns.trapped.insert(step, Resend::Waiting);

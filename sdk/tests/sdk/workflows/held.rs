@@ -128,7 +128,8 @@ fn a_fault_of_a_called_method_holds_the_run_and_its_step_is_sent_again() -> Resu
     let (mut orders, _) = placed("book", json!({}));
     orders.at("o").set_broken(true)?;
     let error = orders.deliver().unwrap_err();
-    assert!(error.message().contains(r#"step 1, a call of "book", failed: internal: no price"#));
+    let cause = r#"step 1, a call of "book", failed at "o": internal: no price"#;
+    assert!(error.message().contains(cause), "{error}");
     assert!(orders.at("o").nudge()?);
     orders.run_for(days(1))?;
     assert_eq!(orders.at("o").problem()?.as_deref(), Some("held"));
