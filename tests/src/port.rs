@@ -1,10 +1,14 @@
 //! Ports that no other test and no outgoing connection takes.
 
 use std::{
+    collections::VecDeque,
     env,
     fs::{self, File},
     net::{Ipv4Addr, SocketAddr, TcpListener},
-    sync::atomic::{AtomicU16, Ordering},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicU16, Ordering},
+    },
 };
 
 /// Below the ephemeral port range. Otherwise a client that connects to a stopped node could be
@@ -12,12 +16,17 @@ use std::{
 const FIRST: u16 = 21_000;
 const LAST: u16 = 31_000;
 
-/// A port on 127.0.0.1 that is reserved until this value is dropped, even without a listener.
+/// The locks of this process's last dropped ports. A cluster calls a dropped member's address for as
+/// long as it runs, and another test's new node on that port would answer by joining the cluster.
+static DROPPED: Mutex<VecDeque<Arc<File>>> = Mutex::new(VecDeque::new());
+const MOST_DROPPED: usize = 128;
+
+/// A port on 127.0.0.1 that is reserved even without a listener, and beyond the drop of this value.
 #[derive(Debug)]
 pub struct ReservedPort {
     number: u16,
     /// A file lock, which the system releases however the process exits.
-    _lock: File,
+    lock: Arc<File>,
 }
 
 impl ReservedPort {
@@ -40,7 +49,7 @@ impl ReservedPort {
                 continue;
             }
             if TcpListener::bind((Ipv4Addr::LOCALHOST, number)).is_ok() {
-                return Self { number, _lock: lock };
+                return Self { number, lock: Arc::new(lock) };
             }
         }
         panic!("no port from {FIRST} to {LAST} is free");
@@ -52,5 +61,15 @@ impl ReservedPort {
 
     pub fn address(&self) -> SocketAddr {
         (Ipv4Addr::LOCALHOST, self.number).into()
+    }
+}
+
+impl Drop for ReservedPort {
+    fn drop(&mut self) {
+        let mut dropped = DROPPED.lock().unwrap_or_else(PoisonError::into_inner);
+        if dropped.len() == MOST_DROPPED {
+            dropped.pop_front();
+        }
+        dropped.push_back(self.lock.clone());
     }
 }
