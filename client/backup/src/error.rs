@@ -82,7 +82,7 @@ pub enum Error {
         /// Its error.
         cause: Box<Error>,
     },
-    /// A URL, the settings of S3 or a file of keys are wrong, or a backup requires another key.
+    /// A folder, a URL, the settings of S3 or a file of keys are wrong, or a backup requires another key.
     #[error("{0}")]
     Invalid(String),
     /// A series has its new backup, but still has too many old ones.

@@ -115,7 +115,8 @@ impl Listed {
 /// Describes one backup or set from its manifests.
 ///
 /// # Errors
-/// [`Error::File`] if the folder is missing or unreadable.
+/// [`Error::File`] if the folder is missing or unreadable; [`Error::Invalid`] for the folder of a series or of a
+/// continuous backup.
 pub async fn describe(folder: &Path, options: &Options) -> Result<Listed> {
     let folder = Folder::at(folder, options)?;
     blocking(move || Listed::read(&folder)).await

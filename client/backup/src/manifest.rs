@@ -227,7 +227,8 @@ impl Manifest {
     /// look at the other files.
     ///
     /// # Errors
-    /// [`Error::Damaged`] if it is missing, altered, or of another format; [`Error::Refused`] for a set.
+    /// [`Error::Damaged`] if it is missing, altered, or of another format; [`Error::Refused`] for a set;
+    /// [`Error::Invalid`] for the folder of a series or of a continuous backup.
     pub fn read(folder: &Path) -> Result<Self> {
         Ok(Self::load(&Folder::local(folder))?.1)
     }
@@ -258,15 +259,23 @@ impl Manifest {
                 "{shown} has a backup of each keyspace: for one keyspace, name its sub-folder"
             )));
         }
-        let problem = match entries.folders.iter().any(|name| series::time_of(name).is_some()) {
-            true => {
-                "is missing: this folder has several backups, so name one that `backup list` shows, or use `restore FOLDER --before now`"
-            }
-            false if entries.folders.iter().any(|name| is_chain(name)) => {
-                "is missing: this is a continuous backup, so use `restore FOLDER --before now`, or a time"
-            }
-            false => "is missing: the backup did not finish, or this is another folder",
+        let is_kept = |name: &&String| {
+            let mark = format!("{name}{}", series::UNFINISHED);
+            series::time_of(name).is_some() && !entries.files.contains_key(&mark)
         };
+        if let Some(newest) = entries.folders.iter().rfind(is_kept) {
+            let problem = format!(
+                "this folder has several backups, so name a sub-folder (the newest is {newest}), \
+                 or use `restore FOLDER --before now`"
+            );
+            return Err(Error::invalid(folder.path(), problem));
+        }
+        if entries.folders.iter().any(|name| is_chain(name)) {
+            let problem =
+                "this is a continuous backup, so use `restore FOLDER --before now`, or a time";
+            return Err(Error::invalid(folder.path(), problem));
+        }
+        let problem = "is missing: the backup did not finish, or this is another folder";
         Err(Error::damaged(&folder.path().join(FILE), problem))
     }
 

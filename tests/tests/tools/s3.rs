@@ -140,7 +140,7 @@ fn retention_deletes_only_its_own_backups(user: &User<'_>, place: &str) {
     assert_eq!(cli::run(&new.endpoint(), ["get", "colour"]).text(), "red\n");
     user.ok(&format!("backup list {place} --max-age 1h"));
     user.fails(&format!("backup list {place} --max-age 1ms"), 4, "backup_too_old");
-    user.fails(&format!("backup verify {place}"), 4, "this folder has several backups");
+    user.fails(&format!("backup verify {place}"), 2, "this folder has several backups");
     user.fails(&format!("backup verify {place}/none"), 1, "not_found");
     user.fails(&format!("backup create {place}/site"), 2, "is not empty");
     user.fails(&format!("backup create {place}/by-hand --keep 1"), 2, "is a backup itself");

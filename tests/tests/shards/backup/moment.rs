@@ -178,6 +178,14 @@ fn a_series_keeps_its_newest_moment_and_the_keyspaces_that_did_not_fail() {
     assert_eq!(column("state"), ["complete", "unfinished"]);
     let kept = run(&format!("backup verify {}/default", column("path")[1].as_str().unwrap()), 0);
     assert_eq!(kept[0]["one_moment"], true);
+
+    // The series' own folder is a usage error, which names the newest finished backup.
+    let paths = column("path");
+    let (series, name) = paths[0].as_str().unwrap().rsplit_once('/').unwrap();
+    for command in ["verify", "compare"] {
+        let ran = cli::run(&node.endpoint(), ["backup", command, series]);
+        assert!(ran.code == 2 && ran.stderr.contains(&format!("the newest is {name}")), "{ran:?}");
+    }
 }
 
 #[test]

@@ -192,6 +192,7 @@ async fn a_killed_follower_goes_on_and_its_encrypted_copy_restores_each_time() {
     client.put("price", "wrong").await.unwrap();
     for (line, words) in [
         ("backup follow ~/copy", "add --recipients"),
+        ("restore ~/copy", "this is a continuous backup"),
         ("--keyspace other backup follow ~/copy", "another keyspace, default"),
         ("--keyspace other backup follow ~", "it has other files"),
     ] {
