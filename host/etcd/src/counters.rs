@@ -2,14 +2,14 @@
 
 use std::{
     sync::{
-        Arc, LazyLock,
+        Arc, LazyLock, OnceLock,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Instant,
 };
 
 use prometheus::{
-    HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry,
+    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry,
     register_int_counter_vec, register_int_gauge,
 };
 use tonic::{Code, Status};
@@ -65,9 +65,19 @@ pub(crate) struct Calls {
     started: IntCounterVec,
     handled: IntCounterVec,
     seconds: HistogramVec,
+    /// In the order of [`Method`].
+    usual: [Series; METHODS.len()],
     failed_writes: IntCounter,
     leader_changes: IntCounter,
     led_term: AtomicU64,
+}
+
+/// The series that a method's successful call updates, kept so that no call searches them by their labels.
+#[derive(Default)]
+struct Series {
+    started: OnceLock<IntCounter>,
+    succeeded: OnceLock<IntCounter>,
+    seconds: OnceLock<Histogram>,
 }
 
 impl Default for Calls {
@@ -85,6 +95,7 @@ impl Calls {
             started: IntCounterVec::new(started, &LABELS[..3])?,
             handled: IntCounterVec::new(handled, &LABELS)?,
             seconds: HistogramVec::new(seconds, &LABELS[..3])?,
+            usual: std::array::from_fn(|_| Series::default()),
             failed_writes: IntCounter::new(
                 "etcd_server_proposals_failed_total",
                 "Writes and transactions that were unavailable, or abandoned by their client",
@@ -123,7 +134,8 @@ pub(crate) struct Tally {
 
 impl Tally {
     pub fn begin(tenant: Arc<Tenant>, method: Method) -> Self {
-        tenant.calls.started.with_label_values(&labels(method)).inc();
+        let find = || tenant.calls.started.with_label_values(&labels(method));
+        tenant.calls.usual[method as usize].started.get_or_init(find).inc();
         Tally { tenant, method, began: Instant::now(), code: Code::Cancelled }
     }
 
@@ -137,11 +149,19 @@ impl Tally {
 impl Drop for Tally {
     fn drop(&mut self) {
         use Method as M;
-        let (calls, [kind, service, name]) = (&self.tenant.calls, labels(self.method));
-        calls.handled.with_label_values(&[kind, service, name, CODES[self.code as usize]]).inc();
+        let calls = &self.tenant.calls;
+        let usual = &calls.usual[self.method as usize];
+        let find_handled = || {
+            let [kind, service, name] = labels(self.method);
+            calls.handled.with_label_values(&[kind, service, name, CODES[self.code as usize]])
+        };
+        match self.code {
+            Code::Ok => usual.succeeded.get_or_init(find_handled).inc(),
+            _ => find_handled().inc(),
+        }
         if !self.method.is_lasting() {
-            let seconds = self.began.elapsed().as_secs_f64();
-            calls.seconds.with_label_values(&[kind, service, name]).observe(seconds);
+            let find = || calls.seconds.with_label_values(&labels(self.method));
+            usual.seconds.get_or_init(find).observe(self.began.elapsed().as_secs_f64());
         }
         if matches!(self.code, Code::Unavailable | Code::Cancelled)
             && matches!(

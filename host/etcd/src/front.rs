@@ -218,10 +218,11 @@ impl EtcdFront {
 
     pub(crate) fn tenant(&self, keyspace: KeyspaceId) -> Arc<Tenant> {
         let mut tenants = self.tenants.lock();
-        if !tenants.contains_key(&keyspace) {
-            let table = self.routing.table();
-            tenants.retain(|id, _| table.keyspace(*id).is_ok());
+        if let Some(tenant) = tenants.get(&keyspace) {
+            return Arc::clone(tenant);
         }
+        let table = self.routing.table();
+        tenants.retain(|id, _| table.keyspace(*id).is_ok());
         Arc::clone(tenants.entry(keyspace).or_default())
     }
 }
