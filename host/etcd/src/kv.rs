@@ -74,8 +74,11 @@ pub(crate) async fn answer_txn(store: &Store, txn: TxnRequest) -> Result<Answer,
 pub(crate) async fn txn(store: &Store, txn: TxnRequest) -> Result<api::TxnResponse, Status> {
     let mut outcome = run_txn(store, txn).await?;
     let _hold = outcome.revision_to_hold().map(|revision| store.hold(revision));
-    let response = whole::response(store, &mut outcome, false).await?;
-    Ok(response.expect("only a response that may be streamed is given up"))
+    let form = whole::Form { is_single: false, may_stream: false };
+    match whole::response(store, &mut outcome, form).await? {
+        Some(Response::ResponseTxn(response)) => Ok(response),
+        _ => unreachable!("a transaction that may not stream has its whole response"),
+    }
 }
 
 async fn answer_operations(
@@ -84,31 +87,24 @@ async fn answer_operations(
     is_single: bool,
 ) -> Result<Answer, Status> {
     let mut outcome = run_txn(store, txn).await?;
-    let mut may_stream = store.has_calls();
+    let mut form = whole::Form { is_single, may_stream: store.has_calls() };
     let response = loop {
         let hold = outcome.revision_to_hold().map(|revision| store.hold(revision));
-        if let Some(response) = whole::response(store, &mut outcome, may_stream).await? {
+        if let Some(response) = whole::response(store, &mut outcome, form).await? {
             break response;
         }
         outcome.reply.steps.iter_mut().for_each(|step| step.page = None);
         match Box::pin(LongAnswer::plan(store, &outcome, is_single, hold)).await {
             Ok(long) => return Ok(Answer::Long(Box::new(long))),
-            Err(status) if is_outdated(&status) => may_stream = false,
+            Err(status) if is_outdated(&status) => form.may_stream = false,
             Err(status) => return Err(outcome.failure(status)),
         }
     };
-    if is_single { only_response(store, response) } else { Ok(store.encode(response).into()) }
-}
-
-fn only_response(store: &Store, response: api::TxnResponse) -> Result<Answer, Status> {
-    let api::TxnResponse { header, mut responses, .. } = response;
-    Ok(Answer::Whole(match responses.pop().and_then(|one| one.response) {
-        Some(Response::ResponseRange(one)) => store.encode(api::RangeResponse { header, ..one }),
-        Some(Response::ResponsePut(one)) => store.encode(api::PutResponse { header, ..one }),
-        Some(Response::ResponseDeleteRange(one)) => {
-            store.encode(api::DeleteRangeResponse { header, ..one })
-        }
-        _ => return Err(error::foreign_reply()),
+    Ok(Answer::Whole(match response {
+        Response::ResponseRange(one) => store.encode(one),
+        Response::ResponsePut(one) => store.encode(one),
+        Response::ResponseDeleteRange(one) => store.encode(one),
+        Response::ResponseTxn(one) => store.encode(one),
     }))
 }
 

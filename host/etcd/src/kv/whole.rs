@@ -28,12 +28,20 @@ const GREEDY_BYTES: usize = 16 << 20;
 /// A response may take `answer-bytes` divided by this.
 const SHARE_OF_ANSWERS: usize = 2;
 
-/// The response, or none if it `may_stream` and proves long.
+/// How a response is given.
+#[derive(Clone, Copy)]
+pub(super) struct Form {
+    /// The response is that of the transaction's only operation.
+    pub is_single: bool,
+    pub may_stream: bool,
+}
+
+/// The response, or none if it may stream and proves long.
 pub(super) async fn response(
     store: &Store,
     outcome: &mut Outcome,
-    may_stream: bool,
-) -> Result<Option<api::TxnResponse>, Status> {
+    Form { is_single, may_stream }: Form,
+) -> Result<Option<Response>, Status> {
     let Outcome { txn, reply } = &mut *outcome;
     let header = store.header(reply.revision);
     let mut results = Results {
@@ -46,11 +54,27 @@ pub(super) async fn response(
         bytes: 0,
         room: store.admission().answers().share(0),
     };
-    let built = results.of_txn(txn).await;
+    let first = txn.branch(true).next();
+    let built = match first {
+        Some(operation) if is_single => results.of(operation).await,
+        _ => results.of_txn(txn).await.map(Response::ResponseTxn),
+    };
     match built {
-        Ok(response) => Ok(Some(api::TxnResponse { header, ..response })),
+        Ok(mut response) => {
+            *header_of(&mut response) = header;
+            Ok(Some(response))
+        }
         Err(Stop::Long) => Ok(None),
         Err(Stop::Failed(status)) => Err(outcome.failure(status)),
+    }
+}
+
+fn header_of(response: &mut Response) -> &mut Option<api::ResponseHeader> {
+    match response {
+        Response::ResponseRange(one) => &mut one.header,
+        Response::ResponsePut(one) => &mut one.header,
+        Response::ResponseDeleteRange(one) => &mut one.header,
+        Response::ResponseTxn(one) => &mut one.header,
     }
 }
 
