@@ -5,8 +5,9 @@
 //! that of the queues, and no result depends on this module.
 //!
 //! Invariants:
-//! - only the plugin and its reads run at low priority: the write to the database, and the locks around that
-//!   write, stay with the waiting thread;
+//! - only the plugin, its reads and its tap run at low priority: the write to the database, and the locks around
+//!   that write, stay with the waiting thread. A job takes shared locks only briefly, never across a call;
+//! - a job does not see the waiting thread's thread-locals, so `without_log` and `log_if` belong inside the job;
 //! - a job cannot be interrupted, and an unprivileged thread cannot regain its priority. So the priority is
 //!   chosen by the length of the keyspace's last jobs, and a longer job is lowered less;
 //! - a keyspace that was starved, that is cheap again, or that has no neighbours runs at normal priority.
@@ -43,6 +44,8 @@ const SPARED_FOR: Duration = Duration::from_secs(30);
 /// Linux divides a thread's weight by this for each step of niceness (sched(7)).
 const WEIGHT_STEP: f64 = 1.25;
 const MOST_NICENESS: i32 = 19;
+/// A job gets as much stack as on an applier.
+const STACK_BYTES: usize = 8 << 20;
 
 /// A keyspace's commands and its reads are judged apart, so that long queries do not delay cheap commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -182,7 +185,7 @@ fn run_lowered<T: Send>(niceness: i32, job: impl FnOnce() -> T + Send) -> T {
         (result, thread_cpu_time().saturating_sub(cpu_before))
     };
     let ended = thread::scope(|scope| {
-        let builder = thread::Builder::new().name("plugin-low".to_owned());
+        let builder = thread::Builder::new().name("plugin-low".to_owned()).stack_size(STACK_BYTES);
         builder.spawn_scoped(scope, lowered).ok().map(thread::ScopedJoinHandle::join)
     });
     let Some(ended) = ended else { return run() };
