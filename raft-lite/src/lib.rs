@@ -71,6 +71,7 @@ pub use planted::planted;
 pub use proposal::{PendingReply, Proposal, ProposalReply, Proposer, ReadReply, RequestError};
 pub use runtime::{
     Activity, Fill, GateExit, MultiRaft, Parts, ProposalHold, StartError, TENANT_THREADS,
+    UnsentQuestion,
 };
 pub use shared::{Elections, GroupStatus, Role};
 pub use snapshot::SnapshotMeta;
@@ -79,7 +80,6 @@ pub use state_machine::{
     ApplyError, ChangeScope, CommandFailure, CommandOutcome, Effects, GroupEntries, Rejection,
     SnapshotReply, StateMachine, Stopped,
 };
-pub use term_checks::UnsentQuestion;
 pub use transport::{FetchReply, NoTransport, Transport};
 pub use types::{
     Epoch, GroupId, HardState, INITIAL_POSITION, Index, LogPosition, NodeId, ReplicaId, Tenant,

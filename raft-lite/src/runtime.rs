@@ -37,6 +37,7 @@ pub use gate::GateExit;
 pub use holding::ProposalHold;
 use inbox::Inbox;
 pub(crate) use logs::prepare_logs;
+pub use reading::UnsentQuestion;
 use slow_lane::SlowLane;
 pub use tenant_pool::TENANT_THREADS;
 use tenant_pool::{ApplyQueue, TenantPool};
@@ -117,6 +118,8 @@ pub struct MultiRaft {
     liveness: Arc<Liveness>,
     time: Arc<ClusterTime>,
     term_checks: Arc<TermChecks>,
+    /// Reads that need their workers, and wait for the drop of an [`UnsentQuestion`]. `budget` bounds them.
+    unsent_reads: Mutex<Vec<(GroupId, PendingRead)>>,
     /// Appliers drop what is left in their queues.
     stopping: Arc<AtomicBool>,
     upkeep: Arc<Upkeep>,
@@ -159,6 +162,7 @@ impl MultiRaft {
         let checks = TermChecks::new(&config, Arc::clone(&registry), &parts.transport, to_worker);
         let mut runtime = MultiRaft {
             term_checks: Arc::new(checks),
+            unsent_reads: Mutex::default(),
             log: Arc::clone(&parts.log),
             inboxes,
             registry,

@@ -98,16 +98,6 @@ struct Waiting {
     ticks: usize,
 }
 
-/// A read that waits for its question. Dropping this sends the question, for all reads accepted until then.
-#[must_use = "dropping it at once leaves other reads no time to join the question"]
-pub struct UnsentQuestion<'a>(&'a TermChecks);
-
-impl Drop for UnsentQuestion<'_> {
-    fn drop(&mut self) {
-        self.0.ask();
-    }
-}
-
 impl TermChecks {
     pub(crate) fn new(
         config: &Config,
@@ -128,17 +118,6 @@ impl TermChecks {
             is_used: !config.lease_reads,
             patience_ticks: config.election_ticks / 2,
             state: Mutex::new(state),
-        }
-    }
-
-    /// Accepts a read. `None` if it went to the group's worker.
-    pub(crate) fn accept(&self, group: GroupId, read: PendingRead) -> Option<UnsentQuestion<'_>> {
-        match self.enqueue(group, read) {
-            Ok(()) => Some(UnsentQuestion(self)),
-            Err(read) => {
-                (self.to_worker)(group, read);
-                None
-            }
         }
     }
 

@@ -251,6 +251,9 @@ impl Worker {
                 Ok(group) => group.read(read),
                 Err(error) => read.send(Err(error)),
             },
+            Input::ReadAll(all) => {
+                all.into_iter().for_each(|(id, read)| self.handle(Input::Read(id, read)));
+            }
             Input::Change(change) => {
                 let id = change.group;
                 match self.group(id) {

@@ -19,6 +19,8 @@ pub(crate) enum Input {
     /// Proposals that arrived together, for any groups of this worker.
     ProposeAll(Vec<Proposal>),
     Read(GroupId, PendingRead),
+    /// Reads that arrived together, for any groups of this worker.
+    ReadAll(Vec<(GroupId, PendingRead)>),
     /// From another node, for any groups of this worker.
     Messages(NodeId, Vec<RaftMessage>, Option<Permit>),
     Change(PendingChange),
@@ -48,6 +50,7 @@ impl Input {
     pub(crate) fn count(&self) -> usize {
         match self {
             Input::ProposeAll(proposals) => proposals.len(),
+            Input::ReadAll(reads) => reads.len(),
             _ => 1,
         }
     }
@@ -68,6 +71,9 @@ impl Input {
             Input::Propose(proposal) => proposal.reply.send(Err(RequestError::Overloaded)),
             Input::ProposeAll(all) => all.into_iter().map(Input::Propose).for_each(Input::refuse),
             Input::Read(_, read) => read.send(Err(RequestError::Overloaded)),
+            Input::ReadAll(all) => {
+                all.into_iter().for_each(|(group, read)| Input::Read(group, read).refuse());
+            }
             Input::Change(change) => change.reply.send(Err(RequestError::Overloaded)),
             Input::Transfer(_, _, answer) => answer(Err(RequestError::Overloaded)),
             Input::Progress(_, answer) => answer(Err(RequestError::Overloaded)),
