@@ -10,8 +10,8 @@ use crate::{
     StateMachine, Wake,
 };
 
-/// The fuel of one command on a shard that sets no limit.
-pub(crate) const DEFAULT_FUEL_LIMIT: u64 = 100_000_000;
+/// The fuel of one command in a new keyspace.
+pub(crate) const DEFAULT_FUEL_LIMIT: u64 = 2_000_000_000;
 
 /// The host of a native command: the ABI's imports as a trait.
 ///

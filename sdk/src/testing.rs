@@ -184,8 +184,8 @@ impl<M: StateMachine> TestHost<M> {
         self.config = config.to_vec();
     }
 
-    /// Sets the [limit](crate::QueryContext::fuel_limit) that the plugin is told, 100,000,000 at first.
-    /// The test host counts no fuel.
+    /// Sets the [limit](crate::QueryContext::fuel_limit) that the plugin is told. At first it is that of a new
+    /// keyspace, 2,000,000,000. The test host counts no fuel.
     pub fn set_fuel_limit(&mut self, fuel: u64) {
         self.fuel_limit = fuel;
         if let Some(record) = &mut self.record {

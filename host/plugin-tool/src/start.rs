@@ -2,8 +2,14 @@
 
 use raft_kv_proto::slot_of;
 use raft_kv_sandbox::{Call, Limits, MemoryStorage, PluginEngine};
+use raft_kv_topology::meta::NEW_KEYSPACE_FUEL;
 
 use crate::commands::{Command, SLOT, START_MS};
+
+/// The limits that a node gives a new keyspace.
+pub fn new_keyspace_limits() -> Limits {
+    Limits { fuel_per_command: NEW_KEYSPACE_FUEL, ..Limits::default() }
+}
 
 /// A keyspace just before the first command. By default it is empty, and all keys share one slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +28,7 @@ pub struct Start {
 
 impl Default for Start {
     fn default() -> Self {
-        let (storage, limits) = Default::default();
+        let (storage, limits) = (MemoryStorage::default(), new_keyspace_limits());
         Start { storage, slots: None, index: 0, time_ms: START_MS, limits }
     }
 }

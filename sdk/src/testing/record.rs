@@ -34,6 +34,8 @@ impl Recorder {
             .unwrap_or_else(|error| panic!("{FOLDER}: cannot make {}: {error}", path.display()));
         let mut recorder = Self { file, known: BTreeMap::new() };
         recorder.write(&Transcript::head(machine));
+        // A transcript without a limit is replayed with the sandbox's default.
+        recorder.note_fuel_limit(crate::native::DEFAULT_FUEL_LIMIT);
         Some(recorder)
     }
 

@@ -195,7 +195,7 @@ fn the_wake_time_only_falls_and_a_failed_command_leaves_no_wake_or_event() {
 #[test]
 fn the_plugin_is_told_the_fuel_limit() {
     let mut host = TestHost::<Restless>::new();
-    assert_eq!(host.query(b""), Ok("100000000".into()));
+    assert_eq!(host.query(b""), Ok("2000000000".into()));
     host.set_fuel_limit(5);
     assert_eq!(host.query(b""), Ok("5".into()));
 }

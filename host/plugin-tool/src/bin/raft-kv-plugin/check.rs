@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use raft_kv_interface::Interface;
-use raft_kv_plugin_tool::{describe, determinism, pitfalls};
+use raft_kv_plugin_tool::{describe, determinism, pitfalls, start::new_keyspace_limits};
 use raft_kv_sandbox::{Executor, Limits, ModuleHash, PluginModule, Reuse};
 use raft_kv_text::escape;
 use serde_json::{Value, json};
@@ -39,7 +39,8 @@ pub(super) fn check(path: &Path, is_brief: bool) -> Result<Checked, Failure> {
     if let Some(failure) = skipped {
         warn(&escape(&format!("the module runs without its initialisers: {failure}")))?;
     }
-    let first = Executor::new(&engine, Reuse::Never)?.try_first_call(module, &Limits::default())?;
+    let first =
+        Executor::new(&engine, Reuse::Never)?.try_first_call(module, &new_keyspace_limits())?;
     if let Some(failure) = first {
         warn(&format!(
             "`apply` fails before it gets a command, so an activation with the default \

@@ -1,4 +1,4 @@
-//! The flags that give the plugin a configuration.
+//! The flags that give the plugin a configuration and fuel.
 
 use std::{
     fs::File,
@@ -11,10 +11,12 @@ use clap::Args;
 use raft_kv_plugin_tool::{
     assertions::Assertions,
     commands::{self, Script},
+    start::new_keyspace_limits,
 };
 use raft_kv_proto::keyspace::MAX_CONFIG_BYTES;
-use raft_kv_sandbox::{Executor, Limits, PluginEngine, PluginModule, Reuse};
+use raft_kv_sandbox::{Executor, PluginEngine, PluginModule, Reuse};
 use raft_kv_text::{bounded_config, read_config, to_stderr};
+use raft_kv_topology::meta::MAX_FUEL_PER_COMMAND;
 
 use super::Failure;
 
@@ -61,6 +63,22 @@ impl Configuration {
     }
 }
 
+#[derive(Debug, Default, Args)]
+pub struct FuelLimit {
+    /// The fuel of each call, such as 100000000 for the keyspace `default` [default: that of a new keyspace, or of the backup]
+    #[arg(long, value_name = "N", requires = "module", value_parser = clap::value_parser!(u64).range(1..=MAX_FUEL_PER_COMMAND))]
+    fuel: Option<u64>,
+}
+
+impl FuelLimit {
+    /// Replaces the fuel of a script, if a limit is given.
+    pub(super) fn set_in(&self, script: &mut Script) {
+        if let Some(fuel) = self.fuel {
+            script.start.limits.fuel_per_command = fuel;
+        }
+    }
+}
+
 /// Fails if a node would refuse the module with the configuration of these commands.
 pub(super) fn validate(
     engine: &PluginEngine,
@@ -78,6 +96,6 @@ pub(super) fn validate_bytes(
     config: Bytes,
 ) -> Result<(), Failure> {
     let mut executor = Executor::new(engine, Reuse::Never)?;
-    let refusal = executor.validate_config(module, &Limits::default(), config)?;
+    let refusal = executor.validate_config(module, &new_keyspace_limits(), config)?;
     refusal.map_or(Ok(()), |refusal| Err(Failure::Plugin(refusal)))
 }

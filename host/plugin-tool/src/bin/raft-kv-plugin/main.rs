@@ -45,7 +45,7 @@ use raft_kv_sandbox::{ModuleError, PluginEngine, PluginModule, interface_faults}
 use raft_kv_text::to_stderr;
 
 use check::check;
-use config::Configuration;
+use config::{Configuration, FuelLimit};
 use failure::Failure;
 use output::{Output, say};
 use trial::test;
@@ -165,6 +165,8 @@ struct Try {
     config: Configuration,
     #[command(flatten)]
     backup: backup::Backup,
+    #[command(flatten)]
+    fuel: FuelLimit,
     /// Run them in many ways and compare: kept and fresh instances, differing batches
     #[arg(long, requires = "module")]
     determinism: bool,
@@ -178,7 +180,7 @@ struct Try {
         num_args = 0..=1,
         default_missing_value = ".",
         requires = "module",
-        conflicts_with_all = ["determinism", "config", "config_file", "from"]
+        conflicts_with_all = ["determinism", "config", "config_file", "from", "fuel"]
     )]
     compare: Option<PathBuf>,
     /// The Rust type of the module's state machine, if the tests use several
@@ -267,10 +269,16 @@ fn run(action: Action) -> Result<(), Failure> {
             commands,
             config,
             backup,
+            fuel,
             determinism,
             seed,
             ..
-        }) => trial::test_from(&module, &commands, (&config, &backup), determinism.then_some(seed)),
+        }) => trial::test_from(
+            &module,
+            &commands,
+            (&config, &backup, &fuel),
+            determinism.then_some(seed),
+        ),
         Action::Bench(measure) => measure::run(&measure),
     }
 }

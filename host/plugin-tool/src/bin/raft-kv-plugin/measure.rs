@@ -23,7 +23,7 @@ use raft_kv_text::to_stderr;
 use serde_json::json;
 
 use super::{
-    Configuration, Failure, Output,
+    Configuration, Failure, FuelLimit, Output,
     backup::{Backup, Subject},
     build, engine, load, report, say, trial,
 };
@@ -36,7 +36,7 @@ pub struct Measure {
     #[arg(required_unless_present = "native")]
     module: Option<PathBuf>,
     /// Build a Rust project as a module and natively, check that both do the same, and compare their costs
-    #[arg(long, conflicts_with_all = ["from", "profile"])]
+    #[arg(long, conflicts_with_all = ["from", "fuel", "profile"])]
     native: bool,
     /// Show the fuel by method and by function, and write a flame graph
     #[arg(long, conflicts_with = "batch")]
@@ -54,6 +54,8 @@ pub struct Measure {
     config: Configuration,
     #[command(flatten)]
     backup: Backup,
+    #[command(flatten)]
+    fuel: FuelLimit,
     /// How long each of the measurements takes, such as 500ms; a number alone is seconds
     #[arg(long, visible_alias = "seconds", default_value = "2s", value_parser = measuring_time)]
     duration: Duration,
@@ -122,6 +124,7 @@ fn alone(measure: &Measure, path: &Path) -> Result<(), Failure> {
     scripts.extend(&mut files.queries);
     let subject = Subject { engine: &engine, module: &module, bytes: &bytes };
     measure.backup.begin(subject, &measure.config, &mut scripts)?;
+    measure.fuel.set_in(&mut files.commands);
     if let Some(misfit) = files.misfit(&engine, &module) {
         to_stderr(&format!("warning: {misfit}"));
     }

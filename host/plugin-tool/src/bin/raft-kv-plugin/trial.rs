@@ -17,7 +17,7 @@ use raft_kv_sdk::__private::timers;
 use raft_kv_text::to_stderr;
 
 use super::{
-    Configuration, Failure,
+    Configuration, Failure, FuelLimit,
     backup::{Backup, Subject},
     counted, engine, load, say,
 };
@@ -51,14 +51,14 @@ pub(super) fn test(
     config: &Configuration,
     seed: Option<u64>,
 ) -> Result<(), Failure> {
-    test_from(path, commands, (config, &Backup::default()), seed)
+    test_from(path, commands, (config, &Backup::default(), &FuelLimit::default()), seed)
 }
 
 /// The same on the rows of a backup, if one is named.
 pub(super) fn test_from(
     path: &Path,
     commands: &Path,
-    (config, backup): (&Configuration, &Backup),
+    (config, backup, fuel): (&Configuration, &Backup, &FuelLimit),
     seed: Option<u64>,
 ) -> Result<(), Failure> {
     let engine = engine()?;
@@ -71,6 +71,7 @@ pub(super) fn test_from(
         }
         false => super::config::validate(&engine, &module, &script)?,
     }
+    fuel.set_in(&mut script);
     let play = |is_shown| play(&engine, &module, (&script, &assertions), commands, is_shown);
     let Some(seed) = seed else {
         show_plugin_log();
