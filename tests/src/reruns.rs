@@ -197,6 +197,22 @@ pub fn assert_tested_stack(test: &mut Command, functions: &[&str]) {
     assert_stack(&ran.stderr, functions);
 }
 
+/// The option that ends an endless loop within a fraction of a second.
+pub const LITTLE_FUEL: &str = "--fuel 100000000";
+
+/// Activates a keyspace's plugin again, with [`LITTLE_FUEL`].
+///
+/// # Panics
+/// If the activation fails.
+#[track_caller]
+pub fn lower_fuel(node: &Node, keyspace: &str) {
+    let shown = node.http().get(&format!("/admin/keyspace/{keyspace}")).unwrap().json();
+    let [name, version] = ["name", "version"].map(|field| shown["plugin"][field].as_str().unwrap());
+    let line = format!("--keyspace {keyspace} plugin activate {name} {version} {LITTLE_FUEL}");
+    let ran = cli::run(&node.endpoint(), line.split(' '));
+    assert_eq!(ran.code, 0, "{line}: {}", ran.stderr);
+}
+
 /// Makes a call with `raft-kv-client` that has to fault, and waits for its backtrace in `plugin logs`.
 ///
 /// # Panics

@@ -5,7 +5,10 @@ use std::fs;
 use raft_kv_tests::{
     Metrics, NodeOptions,
     cli::{self, Ran},
-    reruns::{Checks, WITHIN, assert_logged_stack, assert_tested_stack, post, replay},
+    reruns::{
+        Checks, LITTLE_FUEL, WITHIN, assert_logged_stack, assert_tested_stack, lower_fuel, post,
+        replay,
+    },
     wait_for,
 };
 
@@ -36,6 +39,7 @@ fn faults_name_their_functions_and_replay_and_methods_have_profiles_and_metrics(
     project.build_as("0.1.0", SOURCE);
     let endpoint = node.endpoint();
     stdout_of(&mut project.tool(&format!("deploy 0.1.0.wasm --endpoints {endpoint}")));
+    lower_fuel(&node, "cart");
     let write = |commands: &str| fs::write(project.folder.join("commands.txt"), commands).unwrap();
 
     // The keys share a slot.
@@ -46,7 +50,10 @@ fn faults_name_their_functions_and_replay_and_methods_have_profiles_and_metrics(
     for (line, call, stack) in FAULTS {
         checks.run(&format!("{call} in test"), || {
             write(line);
-            assert_tested_stack(&mut project.tool("test 0.1.0.wasm"), &stack);
+            assert_tested_stack(
+                &mut project.tool(&format!("test 0.1.0.wasm {LITTLE_FUEL}")),
+                &stack,
+            );
         });
         checks.run(&format!("{call} in plugin logs"), || {
             assert_logged_stack(&node, "cart", &format!("object call c1 {call}"), &stack);

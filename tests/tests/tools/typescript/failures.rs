@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use raft_kv_tests::{NodeOptions, cli, wait_for};
+use raft_kv_tests::{NodeOptions, cli, reruns::lower_fuel, wait_for};
 use serde_json::Value;
 
 use super::Project;
@@ -24,7 +24,7 @@ fn failures_of_timers_messages_callbacks_and_workflows_name_key_and_method() {
     let run =
         |words: &str| cli::run(&node.endpoint(), format!("--keyspace clock {words}").split(' '));
     let get = |path: &str| node.http().get(&format!("/ks/clock/{path}")).unwrap();
-    assert_eq!(run("plugin activate clock 0.1.0 --fuel 100000000").code, 0);
+    lower_fuel(&node, "clock");
     assert_eq!(run("object call refused refuse").code, 4);
     assert_eq!(run("object call a begin").code, 0);
 

@@ -78,7 +78,7 @@ fn types_are_checked_and_each_fault_fails_its_call_alone() {
     let said = stdout_of(&mut project.tool("build"));
     assert!(said.contains("caller       used") && !said.contains("warning"), "{said}");
 
-    let output = project.tool("test target/probe.wasm").output().unwrap();
+    let output = project.tool("test target/probe.wasm --fuel 100000000").output().unwrap();
     let said = String::from_utf8(output.stdout).unwrap().replace("\\\"", "").replace('"', "");
     let mut lines = said.lines();
     for ((call, expected), line) in CALLS.iter().zip(lines.by_ref()) {
@@ -89,7 +89,7 @@ fn types_are_checked_and_each_fault_fails_its_call_alone() {
     let draws = |line: &str| Vec::from_iter(line.splitn(3, ',').map(str::to_owned));
     assert!(draws(first).iter().zip(draws(second)).all(|(one, other)| *one != other), "{first}");
     assert!(String::from_utf8(output.stderr).unwrap().contains(r#"echo {"name":"a"} ü😀 aGk="#));
-    stdout_of(&mut project.tool("test target/probe.wasm --determinism"));
+    stdout_of(&mut project.tool("test target/probe.wasm --fuel 100000000 --determinism"));
     for (language, method, part) in [
         ("rust", "fn patch(", "note: Option<Option<&str>>"),
         ("typescript", " thin(", "Promise<number>"),

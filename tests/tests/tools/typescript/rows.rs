@@ -48,7 +48,8 @@ fn ten_thousand_rows_fit_the_default_fuel_and_plans_agree_with_checks() {
     fs::write(project.folder.join("commands.txt"), String::from_iter(fill) + COMMANDS + &compare)
         .unwrap();
     stdout_of(&mut project.tool("build"));
-    stdout_of(&mut project.tool("test target/board.wasm"));
+    // The fuel of `default` and of older keyspaces is the lowest default.
+    stdout_of(&mut project.tool("test target/board.wasm --fuel 100000000"));
 }
 
 #[test]

@@ -4,7 +4,9 @@ use std::{fs, path::Path, process::Command};
 
 use raft_kv_tests::{
     Cluster,
-    reruns::{Checks, Trial, assert_logged_stack, assert_tested_stack, post},
+    reruns::{
+        Checks, LITTLE_FUEL, Trial, assert_logged_stack, assert_tested_stack, lower_fuel, post,
+    },
     workspace,
 };
 
@@ -31,6 +33,7 @@ async fn faults_in_c_name_their_functions_and_the_counter_agrees_with_itself() {
     compile("tests/tests/tools/objects/author/faults.c", &folder.join("faults.wasm"));
     compile("plugins/c-counter/counter.c", &folder.join("counter.wasm"));
     stdout_of(&mut deploy("faults.wasm"));
+    lower_fuel(node, "faults");
     stdout_of(&mut deploy("counter.wasm"));
 
     let mut checks = Checks::default();
@@ -45,7 +48,10 @@ async fn faults_in_c_name_their_functions_and_the_counter_agrees_with_itself() {
         let stack = [function, "checkout"];
         checks.run(&format!("{command} in test"), || {
             fs::write(folder.join("commands.txt"), command).unwrap();
-            assert_tested_stack(&mut tool(folder, "test faults.wasm"), &stack);
+            assert_tested_stack(
+                &mut tool(folder, &format!("test faults.wasm {LITTLE_FUEL}")),
+                &stack,
+            );
         });
         checks.run(&format!("{command} in plugin logs"), || {
             assert_logged_stack(node, "faults", &format!("call k {command}"), &stack);

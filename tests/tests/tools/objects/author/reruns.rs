@@ -5,7 +5,10 @@ use std::{env, fs, path::Path, process::Command};
 use raft_kv_tests::{
     Cluster, Node, NodeOptions,
     cli::Ran,
-    reruns::{Checks, Trial, assert_logged_stack, assert_tested_stack, post, replay},
+    reruns::{
+        Checks, LITTLE_FUEL, Trial, assert_logged_stack, assert_tested_stack, lower_fuel, post,
+        replay,
+    },
 };
 
 use super::edit;
@@ -69,6 +72,7 @@ fn a_trial_stops_a_bug_whose_example_replays_offline_and_faults_name_their_funct
     write("src/lib.rs", &SOURCE.replace(BUG, MENDED));
     build(project, "running.wasm");
     stdout_of(&mut tool(project, &format!("deploy running.wasm --endpoints {}", node.endpoint())));
+    lower_fuel(&node, "pageviews");
     write("src/lib.rs", SOURCE);
     edit(project, "Cargo.toml", "0.1.0", "0.2.0");
     build(project, "wrong.wasm");
@@ -103,7 +107,8 @@ fn a_trial_stops_a_bug_whose_example_replays_offline_and_faults_name_their_funct
     for (method, argument, value, function) in FAULTS {
         checks.run(&format!("{method} in test"), || {
             write("commands.txt", &format!(r#"{method} {{"{argument}": {value}}}"#));
-            assert_tested_stack(&mut tool(project, "test running.wasm"), &[function, method]);
+            let test = format!("test running.wasm {LITTLE_FUEL}");
+            assert_tested_stack(&mut tool(project, &test), &[function, method]);
         });
         checks.run(&format!("{method} in plugin logs"), || {
             let call = format!("object call k {method} {argument}={value}");

@@ -9,7 +9,8 @@ const MODULE = "target/trips.wasm";
 const at = new Date("2031-02-03T04:05:06Z");
 
 async function begin(...ways: string[]) {
-  const trips = await testObjects<Trip>(MODULE);
+  // The long runs are sized to need more than this.
+  const trips = await testObjects<Trip>(MODULE, { fuel: 100_000_000 });
   trips.onHttp("bank", (request) => ({ status: Number(request.path.slice(1)), body: request.text() }));
   await trips.at("a").begin(ways);
   return { trips, trip: trips.at("a"), inn: trips.of<Hotel>("Hotel").at("inn") };
