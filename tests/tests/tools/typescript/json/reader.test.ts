@@ -41,6 +41,21 @@ for (const [name, item] of Object.entries(USUAL)) {
   });
 }
 
+test("a step's argument has all the floats that fit 256 KiB, with the fuel of a new keyspace", async () => {
+  for (const item of [(place: number) => String(Math.sin(place)), () => "0.5"]) {
+    const [objects, [json, length]] = [await testObjects<Reader>(), list(item, 256)];
+    await objects.at("a").relay(JSON.parse(json) as number[]);
+    assert.equal((await objects.finish("a", "run")).result, length);
+  }
+});
+
+test("a step that runs out of fuel is named with its key", async () => {
+  const objects = await start();
+  await objects.at("a").stall();
+  const message = /step 1, a call of "spin", failed at "b": .*100000000 units of fuel/;
+  await assert.rejects(objects.finish("a", "run"), { code: "held", message });
+});
+
 test("64-bit ids are stored and returned exactly, with the default fuel", async () => {
   const [reader, value] = [(await start()).at("a"), parse(list((place) => order(id(place)), 128)[0])];
   await reader.keep(value);

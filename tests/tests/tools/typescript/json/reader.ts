@@ -53,4 +53,21 @@ export default class Reader {
   static async page(wf: Workflow): Promise<Int> {
     return size((await wf.http("api").get("/")).json());
   }
+
+  relay(cx: Cx, values: number[]): void {
+    cx.start("run", Reader.pass, values);
+  }
+  static async pass(wf: Workflow, values: number[]): Promise<Int> {
+    return await wf.to(Reader, "b").numbers(values);
+  }
+
+  stall(cx: Cx): void {
+    cx.start("run", Reader.wait);
+  }
+  static async wait(wf: Workflow): Promise<void> {
+    await wf.to(Reader, "b").spin();
+  }
+  spin(cx: Cx): void {
+    for (let turn = 0; turn >= 0; turn++);
+  }
 }
