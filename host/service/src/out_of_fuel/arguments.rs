@@ -7,7 +7,7 @@ use crate::{FailureKind, ServiceError};
 
 /// The code of a method's error with the status 400.
 const INVALID: u32 = 1_000_400;
-/// The default fuel suffices to read any JSON within these three, or to find that it is of the wrong type.
+/// The fuel of `default` suffices to read any JSON within these three, or to find that it is of the wrong type.
 const READABLE_BYTES: usize = 8 << 10;
 const READABLE_DEPTH: usize = 100;
 /// The cost of a big integer grows with the square of its length.
