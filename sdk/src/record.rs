@@ -56,7 +56,9 @@ mod write;
 use std::collections::BTreeMap;
 
 pub use self::account::shown;
-pub use self::outcome::{Differences, Ending, FaultKind, Message, Outcome};
+pub use self::outcome::{
+    Differences, Ending, FAULT_CODES, FaultKind, Message, NO_ROOM_CODE, Outcome,
+};
 pub use self::parse::{FileError, ParseError};
 pub use self::ranges::{Ranges, Unrecorded};
 pub(crate) use self::workflows::TURN_BEGINS;

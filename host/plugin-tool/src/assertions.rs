@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use raft_kv_commands::{Expected, Line};
-use raft_kv_sandbox::PluginResult;
+use raft_kv_sdk::record::{Ending, Outcome};
 use serde_json::{from_slice, from_str, value::RawValue};
 
-use crate::outcome::{Outcome, shown_result};
+use crate::outcome::shown_ending;
 
 /// Deeper JSON is compared as text.
 const MAX_DEPTH: usize = 128;
@@ -40,13 +40,13 @@ impl Assertions {
     /// outcome. In a file with assertions, a command without one has to succeed.
     pub fn mismatch(&self, place: usize, outcome: &Outcome) -> Option<String> {
         let (line, expected) = self.commands.get(place).filter(|_| self.count > 0)?;
-        if holds(expected.as_ref(), &outcome.result) {
+        if holds(expected.as_ref(), &outcome.ending) {
             return None;
         }
         let is_hex = matches!(expected, Some(Expected::Bytes(_)));
-        let actual = match &outcome.result {
-            Ok(answer) => shown_answer(answer, is_hex),
-            failure => shown_result(failure),
+        let actual = match &outcome.ending {
+            Ending::Answer(answer) => shown_answer(answer, is_hex),
+            failure => shown_ending(failure),
         };
         let expected = match expected {
             None => "any answer, since no @fails follows".to_owned(),
@@ -58,15 +58,20 @@ impl Assertions {
     }
 }
 
-fn holds(expected: Option<&Expected>, result: &PluginResult) -> bool {
-    match (expected, result) {
-        (None, Ok(_)) => true,
-        (Some(Expected::Bytes(bytes)), Ok(answer)) => bytes == answer,
-        (Some(Expected::Text(text)), Ok(answer)) => match (from_str(text), from_slice(answer)) {
-            (Ok(expected), Ok(actual)) => is_same_json(expected, actual, 0),
-            _ => text.as_bytes() == &answer[..],
-        },
-        (Some(Expected::Failure(words)), Err(_)) => has_words(&shown_result(result), words),
+fn holds(expected: Option<&Expected>, ending: &Ending) -> bool {
+    match (expected, ending) {
+        (None, Ending::Answer(_)) => true,
+        (Some(Expected::Bytes(bytes)), Ending::Answer(answer)) => bytes == answer,
+        (Some(Expected::Text(text)), Ending::Answer(answer)) => {
+            match (from_str(text), from_slice(answer)) {
+                (Ok(expected), Ok(actual)) => is_same_json(expected, actual, 0),
+                _ => text.as_bytes() == &answer[..],
+            }
+        }
+        (
+            Some(Expected::Failure(words)),
+            Ending::Refusal { message, .. } | Ending::Fault { message, .. },
+        ) => has_words(&shown_ending(ending), words) || has_words(message, words),
         _ => false,
     }
 }

@@ -10,10 +10,11 @@ use std::{fmt, iter, time::Duration};
 
 use bytes::Bytes;
 use raft_kv_sandbox::{Call, Executor, HostError, Limits, PluginEngine, PluginModule, Reuse};
+use raft_kv_sdk::record::Outcome;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::commands::{Command, Script};
-use super::outcome::Outcome;
+use super::outcome::shown_against;
 use super::playback::{Playback, PlaybackError, apply};
 use super::start::Start;
 
@@ -82,7 +83,7 @@ pub fn test(
     let start = &script.start;
     let calls = (1..).zip(&alone).map(|(number, (command, _))| start.call(command, number));
     let tester = Tester { engine, module, start, calls: calls.collect() };
-    let failed = alone.iter().filter(|(_, outcome)| outcome.result.is_err());
+    let failed = alone.iter().filter(|(_, outcome)| outcome.has_failed());
     let mut report = Report {
         commands: script.commands.len(),
         failed: failed.clone().filter(|(command, _)| !command.is_wake).count(),
@@ -163,8 +164,8 @@ fn difference(
         command: first[..place].iter().filter(|(earlier, _)| !earlier.is_wake).count(),
         wake: ran.is_wake.then(|| script.elapsed(ran)),
         run: run.to_owned(),
-        alone: alone.shown_against(then),
-        then: then.shown_against(alone),
+        alone: shown_against(alone, then, ran.time_ms),
+        then: shown_against(then, alone, ran.time_ms),
     })
 }
 

@@ -7,9 +7,10 @@ use raft_kv_sandbox::{
     Backtrace, Call, Executor, HostError, Limits, MemoryStorage, PluginEngine, PluginModule, Reuse,
     Tracer,
 };
+use raft_kv_sdk::record::Outcome;
 
 use super::commands::{Command, Script};
-use super::outcome::Outcome;
+use super::outcome::of_batch;
 use super::wakes::Wakes;
 
 /// A plugin may ask for wakes for ever, while no time passes. Each timer takes one.
@@ -142,7 +143,7 @@ pub(super) fn apply(
 ) -> Result<Vec<Outcome>, HostError> {
     let lent = Box::new(mem::take(storage));
     let batch = executor.apply(module, limits, calls.to_vec(), lent)?;
-    Ok(Outcome::of_batch(calls, batch, storage))
+    Ok(of_batch(calls, batch, storage))
 }
 
 #[cfg(test)]
@@ -190,8 +191,8 @@ mod tests {
         script.begin_at(start, &Bytes::new());
         let mut playback = Playback::new(engine(), &module, &script, Reuse::Keep).unwrap();
         let mut ran = Vec::new();
-        while let Some((command, outcome)) = playback.step().unwrap() {
-            assert_eq!(outcome.time_ms, TIME_MS);
+        while let Some((command, _)) = playback.step().unwrap() {
+            assert_eq!(command.time_ms, TIME_MS);
             ran.push((command.slot, command.is_wake));
         }
         assert_eq!(ran, [(a, false), (a, true), (b, false), (b, true)]);

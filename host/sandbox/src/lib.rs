@@ -148,7 +148,7 @@ pub use outgoing::Outgoing;
 pub use preload::Preloaded;
 pub use prepared::Prepared;
 pub use recent::{LogLine, RecentLines};
-pub use recording::Rerun;
+pub use recording::{Rerun, ending_of};
 #[doc(hidden)]
 pub use residents::{Residents, WORKFLOW_CACHE_BYTES};
 pub use run_ends::RunEnd;

@@ -85,7 +85,8 @@ impl Executor {
     }
 }
 
-fn ending_of(result: PluginResult) -> Ending {
+/// A result in the terms of a record.
+pub fn ending_of(result: PluginResult) -> Ending {
     let PluginFailure { kind, code, message } = match result {
         Ok(response) => return Ending::Answer(response.into()),
         Err(failure) => failure,

@@ -36,7 +36,9 @@ fn escaped(bytes: &[u8]) -> String {
             match u8::try_from(letter) {
                 Ok(b' '..=b'~') => text.push(letter),
                 Ok(byte @ ..=0x7f) => text.extend(byte.escape_ascii().map(char::from)),
-                _ => text.extend(letter.escape_debug()),
+                // A combining mark counts as printable only after another letter.
+                _ if format!(" {letter}").escape_debug().count() == 2 => text.push(letter),
+                _ => text.extend(letter.to_string().as_bytes().escape_ascii().map(char::from)),
             }
         }
         text.extend(chunk.invalid().escape_ascii().map(char::from));
@@ -136,19 +138,10 @@ fn message_within(message: &Message, most: usize) -> String {
     text
 }
 
-fn write_list(
-    out: &mut Formatter<'_>,
-    verb: &str,
-    items: impl ExactSizeIterator<Item = String>,
-) -> fmt::Result {
+fn list(items: impl ExactSizeIterator<Item = String>, most: usize) -> Option<String> {
     let count = items.len();
-    if count > 0 {
-        write!(out, "; {verb} {}", Vec::from_iter(items.take(LISTED)).join(", "))?;
-    }
-    if count > LISTED {
-        write!(out, ", and {} more", count - LISTED)?;
-    }
-    Ok(())
+    let rest = if count > most { format!(", and {} more", count - most) } else { String::new() };
+    (count > 0).then(|| Vec::from_iter(items.take(most)).join(", ") + &rest)
 }
 
 impl Display for Ending {
@@ -160,18 +153,29 @@ impl Display for Ending {
 impl Display for Outcome {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
         self.ending.fmt(out)?;
-        let writes = self.writes.iter().map(|(key, value)| {
-            format!("{} = {}", shown(key), value_within(value.as_deref(), SHOWN_BYTES))
-        });
-        write_list(out, "writes", writes)?;
-        write_list(out, "emits", self.events.iter().map(|event| event_within(event, SHOWN_BYTES)))?;
-        let messages = self.messages.iter().map(|message| message_within(message, SHOWN_BYTES));
-        write_list(out, "sends", messages)?;
+        for (verb, items) in self.shown_effects(LISTED) {
+            items.map_or(Ok(()), |items| write!(out, "; {verb} {items}"))?;
+        }
         self.wake_ms.map_or(Ok(()), |time_ms| write!(out, "; asks for a wake at {time_ms} ms"))
     }
 }
 
 impl Outcome {
+    /// The verbs `writes`, `emits` and `sends`, each with a list of up to `most` items. `None` is an empty list.
+    #[must_use]
+    pub fn shown_effects(&self, most: usize) -> [(&'static str, Option<String>); 3] {
+        let writes = self.writes.iter().map(|(key, value)| {
+            format!("{} = {}", shown(key), value_within(value.as_deref(), SHOWN_BYTES))
+        });
+        let events = self.events.iter().map(|event| event_within(event, SHOWN_BYTES));
+        let messages = self.messages.iter().map(|message| message_within(message, SHOWN_BYTES));
+        [
+            ("writes", list(writes, most)),
+            ("emits", list(events, most)),
+            ("sends", list(messages, most)),
+        ]
+    }
+
     /// The lines of a backtrace for a turn that holds its run, such as `at src/index.ts:38`. Such a turn does not trap,
     /// so only its cause has the places. Any other call has no such lines.
     #[must_use]

@@ -10,9 +10,9 @@ use crate::codes;
 /// A node cuts a failure's message to this length, and a test host does not.
 const MAX_MESSAGE_LEN: usize = 4 << 10;
 /// The codes with which the SDK reports a fault of the plugin or of its data.
-const FAULT_CODES: [u32; 3] = [codes::OBJECT + 500, codes::UNREADABLE, codes::UNWRITABLE];
+pub const FAULT_CODES: [u32; 3] = [codes::OBJECT + 500, codes::UNREADABLE, codes::UNWRITABLE];
 /// The code of a full outbox, for which a timer only waits.
-const NO_ROOM_CODE: u32 = codes::OBJECT + 429;
+pub const NO_ROOM_CODE: u32 = codes::OBJECT + 429;
 
 /// A call's result and effects. Queries and failed calls have no effects.
 ///
@@ -149,7 +149,8 @@ pub struct Message {
 
 impl Message {
     /// The payload without the message's cause, which the SDK writes as white space after JSON.
-    pub(super) fn content(&self) -> &[u8] {
+    #[must_use]
+    pub fn content(&self) -> &[u8] {
         let json = self.payload.trim_ascii_end();
         if self.kind == 0 && json.ends_with(b"}") { json } else { &self.payload }
     }
@@ -219,6 +220,12 @@ impl Outcome {
             Ending::Refusal { code, .. } if FAULT_CODES.contains(code) => Some(FaultKind::Panic),
             _ => self.is_stuck.then_some(FaultKind::Panic),
         }
+    }
+
+    /// Whether it ended in a refusal or a fault, without an answer.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        !matches!(self.ending, Ending::Answer(_))
     }
 
     /// Whether it has a [fault](Self::fault).

@@ -60,8 +60,8 @@ fn a_new_project_builds_and_its_module_passes() {
     let module = "target/my-counter.wasm";
     let (code, said, error) = run(&project, &["test", module]);
     assert_eq!(code, 0, "{error}");
-    assert!(said.contains(r#""visits" "add 3"  answers "5"; writes "visits""#), "{said}");
-    assert!(said.contains(r#""likes" "add 37"  answers "37""#), "{said}");
+    assert!(said.contains(r#""visits" "add 3"  answers 5; writes "visits""#), "{said}");
+    assert!(said.contains(r#""likes" "add 37"  answers 37"#), "{said}");
     assert!(said.contains(r#""subtract 1"  fails (code 1): say: add NUMBER"#), "{said}");
     let (code, said, error) = run(&project, &["test", module, "--determinism"]);
     assert_eq!(code, 0, "{error}");

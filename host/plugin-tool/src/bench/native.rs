@@ -17,15 +17,16 @@ use std::{
 };
 
 use raft_kv_sandbox::{
-    Call, Events, FailureKind, HostError, PluginEngine, PluginResult, PluginStorage, QueryResult,
+    Call, Events, HostError, PluginEngine, PluginResult, PluginStorage, QueryResult,
 };
+use raft_kv_sdk::record::{self, Ending, FaultKind, Outcome};
 use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;
 
 use super::{Bench, BenchError, Plan};
 use crate::{
     commands::Command,
-    outcome::{Outcome, shown_bytes, shown_result},
+    outcome::{shown_against, shown_ending},
 };
 use process::Process;
 use shared::Store;
@@ -280,41 +281,44 @@ fn cpu_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().expect("CPU time is not negative")
 }
 
-fn failure_kind(outcome: &Outcome) -> Option<FailureKind> {
-    outcome.result.as_ref().err().map(|failure| failure.kind)
+fn fault_kind(outcome: &Outcome) -> Option<FaultKind> {
+    match outcome.ending {
+        Ending::Fault { kind, .. } => Some(kind),
+        _ => None,
+    }
 }
 
 fn check_not_stopped(calls: &[Call], outcomes: &[Outcome], way: Way) -> Result<(), NativeError> {
-    calls.iter().zip(outcomes).try_for_each(|(call, outcome)| match failure_kind(outcome) {
-        None | Some(FailureKind::Failed | FailureKind::Panic) => Ok(()),
+    calls.iter().zip(outcomes).try_for_each(|(call, outcome)| match fault_kind(outcome) {
+        None | Some(FaultKind::Panic) => Ok(()),
         _ => Err(NativeError::Stopped(format!(
             "{} {}",
             shown(call, way),
-            shown_result(&outcome.result)
+            shown_ending(&outcome.ending)
         ))),
     })
 }
 
 fn difference(calls: &[Call], [module, native]: [&Ran; 2], way: Way) -> Option<String> {
     // A module adds the place to the text of a panic.
-    let panics = |outcome| failure_kind(outcome) == Some(FailureKind::Panic);
+    let panics = |outcome| fault_kind(outcome) == Some(FaultKind::Panic);
     let mut pairs = calls.iter().zip(module.outcomes.iter().zip(&native.outcomes));
     let (call, (module, native)) = pairs
         .find(|(_, (module, native))| module != native && !(panics(*module) && panics(*native)))?;
     Some(format!(
         "{}\n  in the module it {}\n  natively it {}",
         shown(call, way),
-        module.shown_against(native),
-        native.shown_against(module)
+        shown_against(module, native, call.time_ms),
+        shown_against(native, module, call.time_ms)
     ))
 }
 
 fn shown(call: &Call, way: Way) -> String {
     let kind = if way.is_query { "query" } else { "command" };
-    let key = call.key.as_ref().map(|key| format!(" for the key {}", shown_bytes(key)));
+    let key = call.key.as_ref().map(|key| format!(" for the key {}", record::shown(key)));
     format!(
         "the {kind} {}{} (call {})",
-        shown_bytes(&call.payload),
+        record::shown(&call.payload),
         key.unwrap_or_default(),
         call.index
     )

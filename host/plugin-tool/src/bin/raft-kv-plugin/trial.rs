@@ -8,12 +8,15 @@ use raft_kv_plugin_tool::{
     assertions::Assertions,
     commands::{Command, Script},
     determinism,
-    outcome::shown_bytes,
+    outcome::shown_in_full,
     playback::{Playback, PlaybackError},
     toolchain,
 };
 use raft_kv_sandbox::{ModuleInfo, PluginEngine, PluginModule, Reuse, Tracer};
-use raft_kv_sdk::__private::timers;
+use raft_kv_sdk::{
+    __private::timers,
+    record::{Ending, shown},
+};
 use raft_kv_text::to_stderr;
 
 use super::{
@@ -116,11 +119,11 @@ fn play(
     let mut tracer = None;
     while let Some((command, outcome)) = playback.step()? {
         if is_shown {
-            let text = outcome.to_string();
+            let text = shown_in_full(&outcome, command.time_ms);
             let text = if command.is_wake { wake_in_words(text) } else { text };
             say(&format!("{}  {text}", label(&command, script, module.info())))?;
         }
-        if is_shown && outcome.has_faulted() {
+        if is_shown && matches!(outcome.ending, Ending::Fault { .. }) {
             let is_first = tracer.is_none();
             let tracer = match &mut tracer {
                 Some(tracer) => tracer,
@@ -194,7 +197,7 @@ fn wake_in_words(outcome: String) -> String {
         (timers::PARKED, "parks the failed timer"),
     ];
     let worded = answers.into_iter().find_map(|(answer, words)| {
-        let rest = outcome.strip_prefix("answers ")?.strip_prefix(shown_bytes(answer).as_str())?;
+        let rest = outcome.strip_prefix("answers ")?.strip_prefix(shown(answer).as_str())?;
         Some(format!("{words}{rest}"))
     });
     worded.unwrap_or(outcome)
@@ -205,12 +208,12 @@ fn label(command: &Command, script: &Script, info: &ModuleInfo) -> String {
     if command.is_wake {
         return format!("wake at {:?}", script.elapsed(command));
     }
-    let mut label = shown_bytes(&command.payload);
+    let mut label = shown(&command.payload);
     if info.takes_key {
-        label = format!("{} {label}", shown_bytes(&command.key));
+        label = format!("{} {label}", shown(&command.key));
     }
     if let Some(caller) = command.caller.as_ref().filter(|_| info.takes_caller) {
-        label = format!("as {}: {label}", shown_bytes(caller));
+        label = format!("as {}: {label}", shown(caller));
     }
     label
 }
