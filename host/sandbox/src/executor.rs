@@ -370,6 +370,12 @@ impl Executor {
             }
         };
         let is_armed = tap.as_mut().is_some_and(|tap| tap.is_armed());
+        let is_counted = is_armed
+            && !module.log().has_objects
+            && job.calls.len() > job.results.len() + 1
+            && !job.calls.iter().any(|call| call.is_wake)
+            && tap.as_mut().is_some_and(|tap| tap.only_counts(&TappedCall::next_of(module, job)));
+        let is_armed = is_armed && !is_counted;
         // An object's fault may be a refusal, after which a kept instance would go on to the next call.
         let is_single = is_armed || (tap.is_some() && module.log().has_objects);
         while !job.is_done() {
@@ -381,7 +387,15 @@ impl Executor {
                 Some(start) => self.run_offering_turn(module, start, budget, job)?,
                 None => self.run_reused(module, is_single, budget, job)?,
             }
-            let has_ended = job.results.len() > results_before && budget.exceeded.is_none();
+            // A call that exceeds the budget has no real result.
+            let ended = budget.exceeded.unwrap_or(job.results.len()).saturating_sub(results_before);
+            if is_counted
+                && ended > 0
+                && let Some(tap) = &mut tap
+            {
+                tap.count(&TappedCall::last_of(module, job, events_before), ended as u64);
+            }
+            let has_ended = ended > 0 && budget.exceeded.is_none();
             if has_ended && let Some(tap) = &mut tap {
                 let last = TappedCall::last_of(module, job, events_before);
                 if is_armed || last.fault().is_some() {

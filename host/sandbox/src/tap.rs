@@ -3,6 +3,7 @@
 //! *Invariant:* a tap changes no result. While it is armed, calls enter their instance one at a time, and results do
 //! not depend on the batching. Otherwise it sees only faults.
 
+use raft_kv_sdk::record::{FAULT_CODES, NO_ROOM_CODE};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::error::{FailureKind, PluginFailure, PluginResult};
@@ -13,10 +14,6 @@ use super::state::{Call, Job};
 use super::storage::PluginStorage;
 use super::subject::{LogSubject, without_visitor};
 
-/// The SDK's codes for an object's internal error, and for data that it cannot read or write.
-const FAULT_CODES: [u32; 3] = [1_000_500, 1_000_002, 1_000_005];
-/// Its code for a full outbox, for which a timer only waits.
-const NO_ROOM_CODE: u32 = 1_000_429;
 /// The first byte of a callback's `origin`.
 const CALLBACK: u8 = 3;
 
@@ -24,6 +21,13 @@ const CALLBACK: u8 = 3;
 pub trait Tap {
     /// Whether it wants to see every call of the next job.
     fn is_armed(&mut self) -> bool;
+
+    /// Whether the armed tap only needs the number of a job's calls, which all have the method of `first`. The tap
+    /// is then not armed for this job, so the calls can share one entry into their instance.
+    fn only_counts(&mut self, first: &TappedCall<'_>) -> bool;
+
+    /// Some calls of such a job have ended. `call` stands for all of them.
+    fn count(&mut self, call: &TappedCall<'_>, calls: u64);
 
     /// A call is about to run, and the storage has the state that it will read. Only while the tap is armed.
     fn before(&mut self, call: &TappedCall<'_>);
@@ -83,7 +87,7 @@ impl<'a> TappedCall<'a> {
         Invocation { kind: self.kind, ..Invocation::of(self.job, self.position) }
     }
 
-    /// Its failure, if that is a bug of the plugin or an exceeded limit. An ordinary refusal is none.
+    /// Its failure, if that is a bug of the plugin or an exceeded limit. An ordinary refusal is no fault.
     pub fn fault(&self) -> Option<&'a PluginFailure> {
         self.fault
     }

@@ -34,6 +34,10 @@ const BODY: &str = "
 #[derive(Default)]
 struct Keeper {
     is_armed: bool,
+    /// Set if it only counts.
+    counted: Option<u64>,
+    /// The entries into an instance whose calls it has counted.
+    entries: u64,
     before: Option<MemoryStorage>,
     kept: Vec<(Invocation, MemoryStorage, u64)>,
 }
@@ -46,6 +50,15 @@ fn rows_of(call: &TappedCall<'_>) -> MemoryStorage {
 impl Tap for Keeper {
     fn is_armed(&mut self) -> bool {
         self.is_armed
+    }
+
+    fn only_counts(&mut self, _: &TappedCall<'_>) -> bool {
+        self.counted.is_some()
+    }
+
+    fn count(&mut self, _: &TappedCall<'_>, calls: u64) {
+        self.counted = self.counted.map(|earlier| earlier + calls);
+        self.entries += 1;
     }
 
     fn before(&mut self, call: &TappedCall<'_>) {
@@ -117,6 +130,17 @@ fn an_armed_tap_changes_no_result_and_each_call_repeats_on_the_rows_that_it_has_
                 assert_eq!(second.outcome, first.outcome, "seed {seed}: {invocation:?}");
             }
         }
+    }
+}
+
+#[test]
+fn a_tap_that_only_counts_gets_all_calls_and_the_traps_and_leaves_the_batch_whole() {
+    let traps = calls(1).iter().filter(|call| call.payload[0] == 1).count();
+    for module in modules() {
+        let mut tap = Keeper { is_armed: true, counted: Some(0), ..Keeper::default() };
+        assert_eq!(run(&module, 1, Some(&mut tap)), run(&module, 1, None));
+        assert_eq!((tap.counted, tap.kept.len()), (Some(80), traps));
+        assert_eq!(tap.entries < 80, module.reuses_instances());
     }
 }
 

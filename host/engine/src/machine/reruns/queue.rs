@@ -73,12 +73,19 @@ impl Lane {
 }
 
 impl Queue {
-    /// Whether a class takes another sample now. That counts towards its rate.
-    pub(super) fn admits(&mut self, keyspace: u64, kept_for: KeptFor, method: &str) -> bool {
+    /// Whether a class takes another sample now.
+    pub(super) fn has_room(&mut self, keyspace: u64, kept_for: KeptFor, method: &str) -> bool {
         let class = self.lanes.entry(keyspace).or_default().class(kept_for, method);
         let rate = if kept_for == KeptFor::Fault { FAULTS_PER_PERIOD } else { CALLS_PER_PERIOD };
-        let has_room = class.admitted < rate && class.samples.len() < MAX_OF_CLASS;
-        class.admitted += u32::from(has_room);
+        class.admitted < rate && class.samples.len() < MAX_OF_CLASS
+    }
+
+    /// The same, and the sample counts towards the class's rate.
+    pub(super) fn admits(&mut self, keyspace: u64, kept_for: KeptFor, method: &str) -> bool {
+        let has_room = self.has_room(keyspace, kept_for, method);
+        if has_room {
+            self.lanes.entry(keyspace).or_default().class(kept_for, method).admitted += 1;
+        }
         has_room
     }
 

@@ -195,14 +195,14 @@ impl<'a> ShardTap<'a> {
         shared.changed.notify_one();
     }
 
-    fn count_seen(&self, state: &mut State, call: &TappedCall<'_>) {
+    fn count_seen(&self, state: &mut State, call: &TappedCall<'_>, calls: u64) {
         for lease in state.leases_of(self.keyspace()).filter(|lease| self.concerns(lease, call)) {
             let obstacle = self.obstacle(lease, call);
             let method = call.method_beside(lease.candidate.as_ref());
             let counts = lease.counts(method);
-            counts.seen += 1;
+            counts.seen += calls;
             if let Some(reason) = obstacle {
-                counts.count_not_compared(reason);
+                *counts.not_compared.entry(reason).or_default() += calls;
             }
         }
     }
@@ -215,6 +215,24 @@ impl Tap for ShardTap<'_> {
         self.is_armed = shared.has_leases.load(Relaxed)
             && shared.state.lock().leases_of(self.keyspace()).next().is_some();
         self.is_armed
+    }
+
+    fn only_counts(&mut self, first: &TappedCall<'_>) -> bool {
+        let (keyspace, class) = (self.keyspace(), first.method());
+        let mut state = self.machine.reruns.shared.state.lock();
+        let State { leases, queue, .. } = &mut *state;
+        let is_due = leases.range((keyspace, 0)..=(keyspace, u64::MAX)).any(|((_, id), lease)| {
+            // Any call of the job may have a recording's key.
+            matches!(lease.terms.purpose, SamplingPurpose::Recording { .. })
+                || (self.concerns(lease, first)
+                    && queue.has_room(keyspace, KeptFor::Lease(*id), class))
+        });
+        self.is_armed = is_due;
+        !is_due
+    }
+
+    fn count(&mut self, call: &TappedCall<'_>, calls: u64) {
+        self.count_seen(&mut self.machine.reruns.shared.state.lock(), call, calls);
     }
 
     fn before(&mut self, call: &TappedCall<'_>) {
@@ -238,7 +256,7 @@ impl Tap for ShardTap<'_> {
     fn after(&mut self, call: &TappedCall<'_>) {
         let mut state = self.machine.reruns.shared.state.lock();
         if self.is_armed {
-            self.count_seen(&mut state, call);
+            self.count_seen(&mut state, call, 1);
         }
         let keeps_fault = self.keeps_faults
             && call.fault().is_some()
