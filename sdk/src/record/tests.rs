@@ -261,8 +261,27 @@ fn decided(amount: u32, code: u32) -> Outcome {
 
 #[test]
 fn a_code_in_a_runs_result_is_compared() {
-    let result = br#"{"result":{"id":1,"hash":7,"code":500,"is_ok":true}}"#;
-    assert_eq!(*workflows::compared_row(b"raftkv:workflows", result), *result);
+    let step = r#"{"method":"m","hash":7,"code":500,"started_ms":1}"#;
+    let journal = |code: &str| {
+        let text = r#""a\\\"],\"code\":1,\\""#;
+        format!(
+            r#"{{"steps":[{{"target":{text},{code}"end":[1,{step}]}}],"result":{{"steps":[{step}]}}}}"#
+        )
+    };
+    let compared =
+        |row: &str| workflows::compared_row(b"raftkv:workflows", row.as_bytes()).into_owned();
+    assert_eq!(compared(&journal(r#""code":5,"#)), journal("").into_bytes());
+    for other in ["", "{}", r#"{"steps":[]}"#, r#"{"steps":[{"code":1]}"#, r#"{"a\}"#] {
+        assert_eq!(compared(other), other.as_bytes());
+    }
+}
+
+#[test]
+fn only_the_page_of_a_step_loses_its_code() {
+    for (kind, expected) in [(b's', r#"{"hash":7}"#), (b'd', r#"{"hash":7,"code":5}"#)] {
+        let key = [&b"\x0c\0\x01"[..], &[0; 16], &[kind], &[0; 4]].concat();
+        assert_eq!(*workflows::compared_row(&key, br#"{"hash":7,"code":5}"#), *expected.as_bytes());
+    }
 }
 
 #[test]
@@ -274,8 +293,7 @@ fn the_hash_of_the_source_is_no_difference_but_a_steps_argument_is() {
         account[2].starts_with(r#"  b  sends "m [2]" to "k"; decides {"steps""#),
         "{account:?}"
     );
-    for (key, is_of_run) in [("\x06k raftkv:workflows run", true), ("\x0c", true), ("\x08k", false)]
-    {
+    for (key, is_of_run) in [("\x06k raftkv:workflows run", true), ("\x08k", false)] {
         let wrote = |hash, code| {
             changed(|it| {
                 it.writes = [(key.as_bytes().to_vec(), Some(step(hash, code).into_bytes()))].into()

@@ -3,7 +3,7 @@
 //! Each step holds a hash of the plugin's source, which any edit changes. That hash is no behaviour, so it is left out
 //! of comparisons. A run that the hash holds or releases still differs.
 
-use std::borrow::Cow;
+use std::borrow::{Borrow, Cow};
 
 use crate::storage::Key;
 
@@ -15,10 +15,8 @@ const TURN_DECIDES: &[u8] = b"$turn d";
 /// The table of journals, and the first byte of the keys of a long run's pages.
 const JOURNALS: &[u8] = b"raftkv:workflows";
 const PAGES: u8 = 12;
-/// A step's JSON has these two numbers in a row, and then one of the members that follow.
-const MESSAGE_HASH: &[u8] = b",\"hash\":";
-const SOURCE_HASH: &[u8] = b",\"code\":";
-const NEXT_MEMBERS: [&[u8]; 3] = [b",\"started_ms\":", b",\"is_", b",\"lacks_child\":"];
+/// The kind of page that has one step.
+const STEP_PAGE: u8 = b's';
 
 /// The object's key and the run's name, if the query begins a turn.
 pub(super) fn run_of(query: &[u8]) -> Option<(String, String)> {
@@ -41,7 +39,8 @@ impl<'a> Decision<'a> {
     pub(super) fn read(answer: &'a [u8]) -> Option<Self> {
         // The bits before the parts only guide the runner.
         let (_bits, mut rest) = answer.strip_prefix(TURN_DECIDES)?.split_first()?;
-        let json = without_source_hashes(take_part(&mut rest)?);
+        let json = take_part(&mut rest)?;
+        let json = without_source_hashes(json).unwrap_or_else(|| json.to_vec());
         let mut letters = Vec::new();
         while !rest.is_empty() {
             letters.push([take_part(&mut rest)?, take_part(&mut rest)?, take_part(&mut rest)?]);
@@ -60,11 +59,12 @@ impl<'a> Decision<'a> {
 
 /// A written value as it is compared.
 pub(super) fn compared_row<'a>(key: &[u8], value: &'a [u8]) -> Cow<'a, [u8]> {
-    if key.first() == Some(&PAGES) || find(key, JOURNALS).is_some() {
-        Cow::Owned(without_source_hashes(value))
-    } else {
-        Cow::Borrowed(value)
-    }
+    let mut rest = key;
+    let compared = match <(u8, String, u64, (u64, u8))>::decode_key(&mut rest) {
+        Some((PAGES, _, _, (_, STEP_PAGE))) => without_source_hash(value),
+        _ => find(key, JOURNALS).and_then(|_| without_source_hashes(value)),
+    };
+    compared.map_or(Cow::Borrowed(value), Cow::Owned)
 }
 
 /// The places in a cause such as `at src/util.ts:2 (from src/index.ts:38): Error: no`, from the innermost on.
@@ -90,29 +90,53 @@ fn find(bytes: &[u8], part: &[u8]) -> Option<usize> {
     bytes.windows(part.len()).position(|window| window == part)
 }
 
-fn digits(bytes: &[u8]) -> usize {
-    bytes.iter().take_while(|byte| byte.is_ascii_digit()).count()
-}
-
-/// Whether the last member is a step's `method`. A journal also has the author's JSON, which may have a `code`.
-fn ends_with_method(json: &[u8]) -> bool {
-    let Some(text) = json.strip_suffix(b"\"") else { return false };
-    let quote = text.iter().rposition(|byte| *byte == b'"');
-    quote.is_some_and(|quote| text[..quote].ends_with(b"\"method\":"))
-}
-
-fn without_source_hashes(mut json: &[u8]) -> Vec<u8> {
-    let mut kept = Vec::with_capacity(json.len());
-    while let Some(at) = find(json, MESSAGE_HASH) {
-        let number = at + MESSAGE_HASH.len();
-        let (before, rest) = json.split_at(number + digits(&json[number..]));
-        kept.extend_from_slice(before);
-        let after = rest.strip_prefix(SOURCE_HASH).map(|hash| &hash[digits(hash)..]);
-        json = after
-            .filter(|_| ends_with_method(&before[..at]))
-            .filter(|after| NEXT_MEMBERS.iter().any(|next| after.starts_with(next)))
-            .unwrap_or(rest);
+/// The members of an object or the items of an array in compact JSON, each as it is written. The SDK has no JSON
+/// library by default, and a library's numbers would be rounded.
+fn items(json: &[u8], [open, close]: [u8; 2]) -> Option<Vec<&[u8]>> {
+    let inner = json.strip_prefix(&[open])?.strip_suffix(&[close])?;
+    let (mut items, mut start, mut depth, mut is_text) = (Vec::new(), 0, 0_usize, false);
+    let mut bytes = inner.iter().enumerate();
+    while let Some((at, byte)) = bytes.next() {
+        match *byte {
+            b'"' => is_text = !is_text,
+            b'\\' => _ = bytes.next(),
+            _ if is_text => {}
+            b'{' | b'[' => depth += 1,
+            b'}' | b']' => depth = depth.checked_sub(1)?,
+            b',' if depth == 0 => {
+                items.push(&inner[start..at]);
+                start = at + 1;
+            }
+            _ => {}
+        }
     }
-    kept.extend_from_slice(json);
-    kept
+    items.extend((!inner.is_empty()).then_some(&inner[start..]));
+    (depth == 0 && !is_text).then_some(items)
+}
+
+fn joined<T: Borrow<[u8]>>(open: &[u8], items: &[T], close: &[u8]) -> Vec<u8> {
+    let inner: Vec<u8> = items.join(&b',');
+    [open, &inner[..], close].concat()
+}
+
+/// A step without its member `code`. `None` if it is no JSON object.
+fn without_source_hash(step: &[u8]) -> Option<Vec<u8>> {
+    let mut members = items(step, *b"{}")?;
+    members.retain(|member| !member.starts_with(b"\"code\":"));
+    Some(joined(b"{", &members, b"}"))
+}
+
+/// The same for each step of a journal or a decision. The author's JSON in other members may also have a `code`.
+fn without_source_hashes(json: &[u8]) -> Option<Vec<u8>> {
+    let mut members = Vec::new();
+    for member in items(json, *b"{}")? {
+        members.push(match member.strip_prefix(b"\"steps\":") {
+            Some(steps) => {
+                let steps = items(steps, *b"[]")?.into_iter().map(without_source_hash);
+                joined(b"\"steps\":[", &steps.collect::<Option<Vec<_>>>()?, b"]")
+            }
+            None => member.to_vec(),
+        });
+    }
+    Some(joined(b"{", &members, b"}"))
 }
