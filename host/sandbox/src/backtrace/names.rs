@@ -17,6 +17,10 @@ const HIDDEN_CRATES: [&str; 7] =
     ["core", "alloc", "std", "compiler_builtins", "dlmalloc", "panic_abort", "raft_kv_sdk"];
 /// Functions of Rust's runtime that have no path.
 const HIDDEN_FUNCTIONS: [&str; 3] = ["rust_begin_unwind", "rust_panic", "rust_oom"];
+/// The SDK's table of an object's methods. Its closures have the path of the author's type.
+const METHOD_TABLE: &str = "Methods>::METHODS";
+/// The same within a mangled symbol.
+const MANGLED_METHOD_TABLE: &[u8] = b"7METHODS";
 
 impl Stack {
     /// `section` is the module's `name` section. Instrumenting and splitting keep the indexes of functions.
@@ -53,7 +57,12 @@ fn of_functions(indexes: &[u32], section: &[u8]) -> Backtrace {
     if symbols.is_empty() {
         return Backtrace { frames: Vec::new(), lacks_names: !indexes.is_empty() };
     }
-    shown.extend(symbols.into_iter().map(|(index, symbol)| (index, readable(symbol))));
+    // The exports of a plugin with objects are the SDK's. Other plugins' exports may have the author's code.
+    let is_export = |symbol: &str| matches!(symbol, "apply" | "query");
+    let has_objects =
+        || section.windows(MANGLED_METHOD_TABLE.len()).any(|part| part == MANGLED_METHOD_TABLE);
+    let name = |symbol: &str| readable(symbol).filter(|_| !(is_export(symbol) && has_objects()));
+    shown.extend(symbols.into_iter().map(|(index, symbol)| (index, name(symbol))));
     let functions = indexes.iter().filter_map(|index| shown[index].clone());
     let frames = functions.map(|function| Frame { function, place: String::new() });
     Backtrace { frames: frames.collect(), lacks_names: false }
@@ -100,7 +109,9 @@ fn without_type_arguments(name: &str) -> String {
 /// Whether a function is the standard library's, the SDK's, or generated.
 fn is_hidden(name: &str) -> bool {
     let is_of_word = |letter: char| letter.is_alphanumeric() || letter == '_';
-    if name.starts_with("__") || name.contains("::__") || HIDDEN_FUNCTIONS.contains(&name) {
+    let is_generated =
+        name.starts_with("__") || name.contains("::__") || name.contains(METHOD_TABLE);
+    if is_generated || HIDDEN_FUNCTIONS.contains(&name) {
         return true;
     }
     let Some((before, _)) = name.split_once("::") else { return false };
@@ -137,11 +148,22 @@ mod tests {
             "<alloc::vec::Vec<shop::Item> as core::clone::Clone>::clone",
             "raft_kv_sdk::object::call::<shop::Cart>",
             "<u32 as core::fmt::Display>::fmt",
+            "<<shop::Cart as raft_kv_sdk::object::machine::Methods>::METHODS::{closure#1} as \
+             core::ops::function::FnOnce<()>>::call_once",
             "<str>::trim",
             "__rustc::rust_begin_unwind",
         ] {
             assert_eq!(readable(symbol), None, "{symbol}");
         }
+    }
+
+    #[test]
+    fn the_export_is_hidden_only_in_a_plugin_with_objects() {
+        let frames = |other: &[u8; 8]| {
+            let section = [&b"\x01\x12\x02\x00\x05apply\x01\x08"[..], &other[..]].concat();
+            of_functions(&[0], &section).frames.len()
+        };
+        assert_eq!((frames(b"7METHODS"), frames(b"checkout")), (0, 1));
     }
 
     #[test]
