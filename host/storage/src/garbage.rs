@@ -233,7 +233,7 @@ impl Storage {
     }
 
     /// The size of all tables, and of the blobs that they refer to.
-    pub fn live_bytes(&self) -> u64 {
+    pub(crate) fn live_bytes(&self) -> u64 {
         self.property("rocksdb.live-sst-files-size") + self.live_blob_bytes()
     }
 

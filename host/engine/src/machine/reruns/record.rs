@@ -21,7 +21,7 @@ const SMALL_OBJECT_BYTES: usize = 64 << 10;
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// A record's text, or the reason why there is none.
+/// A record's text, or the reason why the call has no record.
 pub(super) type Text = Result<String, String>;
 
 /// A record without its rows.

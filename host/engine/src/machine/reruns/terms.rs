@@ -164,6 +164,6 @@ pub struct KeptCall {
     pub summary: String,
     /// The author's functions at the fault, the innermost first.
     pub backtrace: Vec<String>,
-    /// The text of the `.record` file, or the reason why there is none.
+    /// The text of the `.record` file, or the reason why the call has no record.
     pub record: Result<String, String>,
 }

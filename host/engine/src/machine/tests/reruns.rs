@@ -244,7 +244,7 @@ fn trials_at_once_count_each_kind_of_difference_and_their_examples_replay() {
         assert!(!fixture.replay(&plugin, &example).differences(&example.outcome).is_empty());
         fixture.machine.end_sampling(0, trial.id);
     }
-    assert!(fixture.machine.faults(0).is_empty(), "a candidate's fault is none of the keyspace");
+    assert!(fixture.machine.faults(0).is_empty(), "the keyspace lists a candidate's fault");
 }
 
 #[test]
