@@ -19,6 +19,8 @@ UNARY, LEADER, CLIENT = "RaftKV, unary, any node", "RaftKV, unary, at the leader
 FLAGS = {LEADER: ("--route", "leader"), CLIENT: load.CLIENT}
 # Each way to get is also measured on a cluster with lease reads.
 LEASES = ", lease reads"
+# etcd has one Raft group.
+ONE_SHARD = f"{UNARY}, 1 shard"
 PEERS = ("etcd", "NATS", "Redis", "PostgreSQL", "Restate", "workerd")
 ZIPF_EXPONENTS = {"uniform": None, "zipfian": 1.5}
 
@@ -36,7 +38,8 @@ def systems_for(options: Options, operation: str, callers: int) -> list[str]:
     chosen = [
         name for name in systems if not options.figures or any(name in compared.get(one, []) for one in options.figures)
     ]
-    return [*chosen, *(name + LEASES for name in chosen if operation == "get" and not is_peer(name))]
+    leased = [name + LEASES for name in chosen if operation == "get" and not is_peer(name)]
+    return [*chosen, *([] if options.figures else [ONE_SHARD]), *leased]
 
 
 def puts_and_gets(bench: Bench) -> dict[str, dict[str, Measure]]:
@@ -50,32 +53,35 @@ def puts_and_gets(bench: Bench) -> dict[str, dict[str, Measure]]:
     if not needed:
         return {}
     ours = raftkv.start(bench)
-    leased = raftkv.start(bench, raftkv.with_leases(bench)) if any(name.endswith(LEASES) for name in needed) else None
+    clusters = {ONE_SHARD: raftkv.start(bench, raftkv.Setup(shards=1))} if ONE_SHARD in needed else {}
+    if leased := [name for name in needed if name.endswith(LEASES)]:
+        clusters |= dict.fromkeys(leased, raftkv.start(bench, raftkv.with_leases(bench)))
     bench.note(
         "**RaftKV**: three nodes with default settings (4 shards). Writes are synced on a majority; "
-        "gets are linearizable, and confirmed by a majority. *Lease reads* is a cluster with `lease-reads = true`."
+        "gets are linearizable, and confirmed by a majority. *Lease reads* is a cluster with `lease-reads = true`. "
+        "*1 shard* is a cluster with one Raft group for its data, as etcd has."
     )
     starts = {"etcd": etcd.start, "NATS": nats.start, "Redis": redis.start}
-    peers = {
+    clusters |= {
         name: cluster for name, start in starts.items() if name in needed and (cluster := bench.optional(name, start))
     }
-    for one in ours, leased, *peers.values():
-        if one and one.generator:
+    for one in {cluster.folder: cluster for cluster in (ours, *clusters.values())}.values():
+        if one.generator:
             load.fill(one, load.small(options, "get", 3))
 
     def measure_of(name: str, operation: str, callers: int) -> Measure:
         if name == "Redis":
-            return partial(redis.measure, options, peers[name], operation, callers)
+            return partial(redis.measure, options, clusters[name], operation, callers)
         return partial(
             load.measure,
-            leased if leased and name.endswith(LEASES) else peers.get(name, ours),
+            clusters.get(name, ours),
             options.duration,
             [*load.small(options, operation, callers), *FLAGS.get(name.removesuffix(LEASES), ())],
         )
 
     return {
         f"{operation} {callers}": {
-            name: measure_of(name, operation, callers) for name in systems if name in peers or name not in PEERS
+            name: measure_of(name, operation, callers) for name in systems if name in clusters or name not in PEERS
         }
         for (operation, callers), systems in plan.items()
     }

@@ -99,8 +99,9 @@ fn the_comparison_replaces_its_part_of_the_page_with_what_it_prints() {
             .envs([("COMPARE_KEYS", "100"), ("COMPARE_ACCOUNTS", "100")]),
     );
     assert_eq!(fs::read_to_string(page).unwrap(), framed(&printed));
-    // Two ways to put, three to get with and without leases, and two distributions of transfers.
-    assert_eq!(printed.matches("| RaftKV, ").count(), 10, "{printed}");
+    // Two ways to put, three to get with and without leases, a put and a get on one shard, and two
+    // distributions of transfers.
+    assert_eq!(printed.matches("| RaftKV, ").count(), 12, "{printed}");
     assert!(printed.contains("\nMachine: "), "{printed}");
 }
 
