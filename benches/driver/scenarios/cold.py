@@ -22,13 +22,13 @@ EVICTION_SECONDS = 0.25
 CALLERS = 100
 
 
-def tables(cluster: Cluster) -> list[Path]:
-    return list(cluster.folder.glob("*/state/*.sst"))
+def data_files(cluster: Cluster) -> list[Path]:
+    return [path for path in cluster.folder.glob("*/state/*") if path.suffix in (".sst", ".blob")]
 
 
 def evict(cluster: Cluster) -> None:
-    for table in tables(cluster):
-        with suppress(FileNotFoundError), table.open("rb") as file:
+    for path in data_files(cluster):
+        with suppress(FileNotFoundError), path.open("rb") as file:
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
