@@ -10,7 +10,7 @@ import raftkv
 from bench import Bench
 from cluster import Cluster
 from options import REPOSITORY
-from processes import run, say
+from processes import Command, run, say
 
 
 @dataclass(frozen=True)
@@ -29,21 +29,35 @@ SCORES = {
 }
 
 
+def create(bench: Bench, plugin: Plugin, tool: Path) -> Path:
+    """Returns the folder of a new project."""
+    project = bench.folder("plugin") / plugin.name
+    run([tool, "new", plugin.name, "--lang", plugin.language, "--dir", project, *plugin.flags])
+    if plugin.source:
+        (project / ("src/lib.rs" if plugin.language == "rust" else "src/index.ts")).write_bytes(_source(plugin))
+    if plugin.language == "typescript":
+        run(["npm", "install", "--no-audit", "--no-fund", "--prefer-offline"], cwd=project)
+    return project
+
+
+def _source(plugin: Plugin) -> bytes:
+    return Path(__file__).with_name(plugin.source).read_bytes() if plugin.source else b""
+
+
+def run_compiler(command: Command) -> str:
+    """All projects share their compiled dependencies."""
+    return run(command, env={"CARGO_TARGET_DIR": str(REPOSITORY / "target"), **os.environ})
+
+
 def build(bench: Bench, plugin: Plugin, programs: Path | None = None) -> Path:
     """The module is kept beside the results, for as long as the tool and the source stay the same."""
     tool = (programs or bench.options.programs) / "raft-kv-plugin"
-    source = Path(__file__).with_name(plugin.source).read_bytes() if plugin.source else b""
-    digest = hashlib.sha256(tool.read_bytes() + source).hexdigest()[:16]
+    digest = hashlib.sha256(tool.read_bytes() + _source(plugin)).hexdigest()[:16]
     module = bench.options.results / "modules" / digest / f"{plugin.name}.wasm"
     if not module.exists():
         say(f"building the plugin {plugin.name}")
-        project = bench.folder("plugin") / plugin.name
-        run([tool, "new", plugin.name, "--lang", plugin.language, "--dir", project, *plugin.flags])
-        if source:
-            (project / ("src/lib.rs" if plugin.language == "rust" else "src/index.ts")).write_bytes(source)
-        if plugin.language == "typescript":
-            run(["npm", "install", "--no-audit", "--no-fund", "--prefer-offline"], cwd=project)
-        run([tool, "build", project], env={"CARGO_TARGET_DIR": str(REPOSITORY / "target"), **os.environ})
+        project = create(bench, plugin, tool)
+        run_compiler([tool, "build", project])
         module.parent.mkdir(parents=True, exist_ok=True)
         shutil.copyfile(project / "target" / module.name, module.with_suffix(".tmp")).replace(module)
     return module

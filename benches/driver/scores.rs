@@ -1,4 +1,5 @@
-//! The rows and the computation of the scenarios `objects` and `cores`. scores.ts is the same in TypeScript.
+//! The rows and the computation of the scenarios `objects` and `cores`, which scores.ts has in TypeScript, and the
+//! allocation of `plugin-cost`.
 
 use raft_kv_sdk::prelude::*;
 
@@ -40,5 +41,9 @@ impl Scores {
     pub fn store(&mut self, steps: u32) -> u32 {
         self.last = self.compute(steps);
         self.last
+    }
+
+    pub fn allocate(&self, kib: u32) -> u32 {
+        std::hint::black_box(Vec::from_iter(0..kib * 256)).len() as u32
     }
 }

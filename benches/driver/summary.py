@@ -32,7 +32,12 @@ MAIN_LOSSES = [
     ("put, 1 caller", "peers", ("put 1", CLIENT), "rate"),
     ("loading {records:,} records", "real-size", ("load", "RaftKV"), "written"),
 ]
-PLUGIN_WORKS = {"put, batches of 64": "batched put", "get": "get", "get, batches of 64": "batched get"}
+PLUGIN_WORKS = {
+    "put, batches of 64": "the plugin's batched put",
+    "get": "the plugin's get",
+    "get, batches of 64": "the plugin's batched get",
+    "counter, one command a batch": "a command of the template's counter",
+}
 # Figures in which less is better. Of two with one title, the later counts if it was measured.
 COSTS = {
     "p99": "p99",
@@ -92,7 +97,7 @@ def _main_losses(measured: Mapping[str, Results]) -> dict[Case, list[str]]:
 def _plugin_costs(results: Results | None) -> Iterator[list[str]]:
     for work, text in PLUGIN_WORKS.items():
         if results and (ratio := results.median((work, "RaftKV"), "ratio")):
-            yield [f"[the plugin's {text}](plugin-cost.md), without Raft", "time", f"{_times(ratio)} × native code"]
+            yield [f"[{text}](plugin-cost.md), without Raft", "time", f"{_times(ratio)} × native code"]
 
 
 def overview(measured: Mapping[str, Results]) -> str:

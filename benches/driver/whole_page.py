@@ -48,7 +48,7 @@ SIZES: dict[str, dict[str, Any]] = {
     "recovery": {"rounds": 1, "duration": 35.0},
     "strain": {"rounds": 1, "duration": 15.0},
     "tls": {"trials": 10, "rounds": 1, "duration": 0.5},
-    "plugin-cost": {},
+    "plugin-cost": {"duration": 0.5},
     "large": {"replicas": 1, "duration": 4.0, "open_duration": 180.0, "move_window": 10.0, "rate": 3000},
 }
 
