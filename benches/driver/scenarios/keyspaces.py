@@ -17,7 +17,7 @@ from errors import RunError
 from processes import run
 from results import Figures, Results
 from scenario import WITH_CLIENT, Scenario, Section
-from tables import ERRORS, figure, grid, system, work
+from tables import ERRORS, figure, grid, ratio, system, work
 
 from .figures import idle
 
@@ -104,13 +104,13 @@ def describe(results: Results) -> Section:
         "largest node (MiB)": figure("resident"),
     }
     latencies = {"p50": figure("p50", 1), "p99": figure("p99", 1), "longest": figure("max", 1, summary=max)}
-    puts = {"puts to": work, "neighbour": system, **latencies, "errors": ERRORS}
+    puts = {"puts to": work, "neighbour": system, **latencies, "p50 : idle": ratio("p50", "idle", 1), "errors": ERRORS}
     return [
         f"Keyspaces are created on three nodes, {CREATORS} at a time.",
         grid(results, results.cases("many"), costs, text_columns=0),
         (
             f"A busy neighbour has {BURNERS} shards and as many callers, and each of its commands uses all its fuel,\n"
-            f"{BURNT_FUEL:,} units. "
+            f"{BURNT_FUEL:,} units. The aim is twice the median beside an idle neighbour. "
             f"Latencies are in milliseconds, at {RATE:,} puts a second for {results.options.duration:g} s; "
             f"rounds: {results.options.rounds}."
         ),

@@ -23,7 +23,7 @@ STORES = {
     "RaftKV without history, blob-bytes 8KiB": f'{NO_HISTORY}blob-bytes = "8KiB"\n',
     "RaftKV": "",
 }
-# A record lies in the log, the database and history's journal, and etcd has three nodes.
+# A record lies in the log, the database and history's journal, and etcd has three nodes. One system runs at a time.
 DISK_PER_RECORD = 8 * load.RECORD_BYTES
 
 
@@ -45,7 +45,7 @@ def systems(bench: Bench, settings: dict[str, str]) -> dict[str, Callable[[], Cl
 
 def measure(bench: Bench) -> None:
     options = bench.options
-    bench.require_disk(options.records * DISK_PER_RECORD * len(STORES))
+    bench.require_disk(options.records * DISK_PER_RECORD)
     for name, start in systems(bench, WORKERS).items():
         if cluster := start():
             with cluster:
