@@ -118,7 +118,7 @@ impl Selection {
         self,
         class: Class,
         member: Option<&Member>,
-        mut request: Request<Body>,
+        request: Request<Body>,
         handlers: &mut H,
     ) -> Either<H::Future, Answering> {
         let fits = |id: &KeyspaceId| self.id.is_none_or(|expected| expected == *id);
@@ -127,19 +127,18 @@ impl Selection {
             return Either::Left(handlers.call(request));
         };
         let known = member.routing.keyspace_named(self.name()).filter(fits);
-        let (router, mut handlers) = (Arc::clone(&member.router), handlers.clone());
         let binds = class.kind == Kind::Routing && self.id.is_none();
+        if let Some(id) = known.filter(|_| !binds) {
+            return Either::Right(serve_in(id, request, handlers));
+        }
+        let (router, mut handlers) = (Arc::clone(&member.router), handlers.clone());
         let serving = async move {
             let found = match known {
-                Some(id) if binds => Box::pin(router.confirm_keyspace(self.name(), id)).await,
-                Some(id) => Ok(id),
-                None => Box::pin(router.find_keyspace(self.name(), self.id)).await,
+                Some(id) => router.confirm_keyspace(self.name(), id).await,
+                None => router.find_keyspace(self.name(), self.id).await,
             };
             match found {
-                Ok(id) => {
-                    request.extensions_mut().insert(id);
-                    with_keyspace(id, handlers.call(request)).await
-                }
+                Ok(id) => serve_in(id, request, &mut handlers).await,
                 Err(error) => {
                     let (response, draining) = Refusal::from(error).answer(class, request);
                     draining.await;
@@ -149,6 +148,15 @@ impl Selection {
         };
         Either::Right(serving.boxed())
     }
+}
+
+fn serve_in<H: Handlers>(
+    id: KeyspaceId,
+    mut request: Request<Body>,
+    handlers: &mut H,
+) -> Answering {
+    request.extensions_mut().insert(id);
+    with_keyspace(id, handlers.call(request)).boxed()
 }
 
 /// Removes `/ks/{keyspace}` from the path, and returns the name.
