@@ -20,6 +20,8 @@ class Plugin:
     # A file of this folder that replaces the template's counter.
     source: str = ""
     flags: tuple[str, ...] = ()
+    # Packages from npm, each as NAME@VERSION.
+    packages: tuple[str, ...] = ()
 
 
 COUNTERS = {"Rust": Plugin("counter-rs", "rust"), "TypeScript": Plugin("counter-ts", "typescript")}
@@ -36,7 +38,7 @@ def create(bench: Bench, plugin: Plugin, tool: Path) -> Path:
     if plugin.source:
         (project / ("src/lib.rs" if plugin.language == "rust" else "src/index.ts")).write_bytes(_source(plugin))
     if plugin.language == "typescript":
-        run(["npm", "install", "--no-audit", "--no-fund", "--prefer-offline"], cwd=project)
+        run(["npm", "install", "--no-audit", "--no-fund", "--prefer-offline", *plugin.packages], cwd=project)
     return project
 
 
@@ -50,9 +52,9 @@ def run_compiler(command: Command) -> str:
 
 
 def build(bench: Bench, plugin: Plugin, programs: Path | None = None) -> Path:
-    """The module is kept beside the results, for as long as the tool and the source stay the same."""
+    """The module is kept beside the results, for as long as the tool, the source and the packages stay the same."""
     tool = (programs or bench.options.programs) / "raft-kv-plugin"
-    digest = hashlib.sha256(tool.read_bytes() + _source(plugin)).hexdigest()[:16]
+    digest = hashlib.sha256(tool.read_bytes() + _source(plugin) + " ".join(plugin.packages).encode()).hexdigest()[:16]
     module = bench.options.results / "modules" / digest / f"{plugin.name}.wasm"
     if not module.exists():
         say(f"building the plugin {plugin.name}")

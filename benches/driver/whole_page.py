@@ -24,6 +24,7 @@ SIZES: dict[str, dict[str, Any]] = {
     "real-size": {"duration": 2.0, "one_slot_records": 50_000},
     "cores": {},
     "clients": {},
+    "fuel": {},
     "workflows": {"duration": 2.0, "callers": (1, 64)},
     "transactions": {},
     "messages": {},

@@ -129,7 +129,7 @@ fn the_whole_page_is_of_one_build_and_lists_its_losses() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name);
     let marked = |name: &str| format!("<!-- {name}: begin -->\nstale\n<!-- {name}: end -->\n");
-    let sections = "origin losses objects comparison real-size cores clients workflows transactions messages live \
+    let sections = "origin losses objects comparison real-size cores clients fuel workflows transactions messages live \
         sleepers age storage cold shards scale-out watch etcd-api etcd-watches figures keyspaces keyspace-cost overload backup history width shadow recovery strain tls plugin-cost large";
     fs::create_dir(path("docs")).unwrap();
     fs::create_dir(path("page")).unwrap();
