@@ -5,7 +5,8 @@ import { testObjects } from "raftkv-plugin/testing";
 
 import type Hasher from "../src/index.js";
 
-const start = async () => (await testObjects<Hasher>()).at("a");
+// The fuel of `default` and of older keyspaces is the lowest default.
+const start = async () => (await testObjects<Hasher>(undefined, { fuel: 100_000_000 })).at("a");
 /** They lie around the ends of blocks, where the padding changes and a key is hashed first. */
 const LENGTHS = [0, 1, 55, 56, 64, 65, 111, 112, 128, 129, 1000];
 
