@@ -30,8 +30,8 @@ const ENTROPY: &str = "--cfg=getrandom_backend=\"custom\"";
 const INITIALISERS: &str = "-Clink-arg=--export=__wasm_call_ctors";
 /// Dependencies hold bitcode beside their machine code, so that they serve both profiles.
 const BITCODE: &str = "-Cembed-bitcode=yes";
-/// For a project that is only a `cdylib`, as with cargo.
-const LINK_TIME_OPTIMISATION: &str = "-Clto=fat";
+/// The flags of [`Profile::Release`].
+const RELEASE: [&str; 1] = ["-Clto=fat"];
 /// The flags of [`Profile::Dev`]. They apply to the plugin's own crate, so both profiles share the others.
 const DEV: [&str; 3] = ["-Clto=off", "-Copt-level=1", "-Ccodegen-units=256"];
 /// No other crate can be compiled beside the SDK, so it takes all cores.
@@ -167,7 +167,7 @@ impl Toolchain {
         for (key, value) in PROFILE {
             command.env(format!("CARGO_PROFILE_RELEASE_{key}"), value);
         }
-        // A flag for the project's crate asks for it. Otherwise cargo would compile all dependencies to bitcode alone.
+        // The flags below ask for it. Otherwise cargo would compile all dependencies to bitcode alone.
         command.env("CARGO_PROFILE_RELEASE_LTO", "false");
         // No path of this machine gets into the module.
         let home = env::var_os("HOME").map(PathBuf::from).unwrap_or_default();
@@ -196,10 +196,13 @@ impl Toolchain {
         }
         // For this crate alone, so that projects can share their compiled dependencies.
         command.arg("--").arg(remap(folder.to_owned(), ".")).arg(INITIALISERS);
-        if profile == Profile::Dev {
-            let kept = work_folder(folder).join(TARGET).join("release/incremental");
-            command.args(DEV).arg(format!("-Cincremental={}", kept.display()));
-        }
+        match profile {
+            Profile::Release => command.args(RELEASE),
+            Profile::Dev => {
+                let kept = work_folder(folder).join(TARGET).join("release/incremental");
+                command.args(DEV).arg(format!("-Cincremental={}", kept.display()))
+            }
+        };
         command
     }
 }
@@ -325,14 +328,11 @@ fn compile_rust(
     source_hash: &str,
 ) -> Result<(String, Vec<u8>), BuildError> {
     let manifest = folder.join("Cargo.toml");
-    let Crate { package, library, is_only_cdylib, root } = read_crate(&manifest)?;
+    let Crate { package, library, root } = read_crate(&manifest)?;
     let toolchain = Toolchain::find().ok_or(BuildError::NoToolchain)?;
     let built = work_folder(folder).join(TARGET).join("release");
     let output = built.join(format!("deps/{library}.wasm"));
     let mut command = toolchain.build(folder, profile, source_hash);
-    if is_only_cdylib && profile == Profile::Release {
-        command.arg(LINK_TIME_OPTIMISATION);
-    }
     let sources = slips::read(&root);
     let copy = CheckedCopy::attach(&mut command, folder, &sources, "build")?;
     claim(&output, &format!("{} {profile:?} {source_hash} {}", folder.display(), copy.is_some()))
@@ -450,7 +450,6 @@ pub fn test_typescript(folder: &Path, tool: &Path) -> Result<(), BuildError> {
 struct Crate {
     package: String,
     library: String,
-    is_only_cdylib: bool,
     /// The file of its root module.
     root: PathBuf,
 }
@@ -465,10 +464,8 @@ fn read_crate(manifest: &Path) -> Result<Crate, BuildError> {
     let package =
         name_in("package").ok_or_else(|| wrong("there is no package in it".to_owned()))?;
     let library = name_in("lib").unwrap_or_else(|| package.replace('-', "_"));
-    let types = table.get("lib").and_then(|lib| lib.get("crate-type")?.as_array());
-    let is_only_cdylib = types.is_some_and(|types| *types == [toml::Value::from("cdylib")]);
     let root = table.get("lib").and_then(|lib| lib.get("path")?.as_str()).unwrap_or("src/lib.rs");
-    Ok(Crate { package, library, is_only_cdylib, root: manifest.with_file_name(root) })
+    Ok(Crate { package, library, root: manifest.with_file_name(root) })
 }
 
 /// SHA-256 of the project's manifest and sources, in hex: of the lines "hash  path", sorted.

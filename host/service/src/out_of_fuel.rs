@@ -79,6 +79,10 @@ impl FuelAdviser {
                 true => self.activation_at(of.id, slot),
                 false => ANY_ACTIVATION.to_owned(),
             });
+            if method.is_some() {
+                message
+                    .push_str(&format!("; a turn gets {TURN_FUEL_FACTOR} times a command's fuel"));
+            }
             run.json = run.json.replacen(stored.get(), &error.to_string(), 1);
         }
     }

@@ -11,7 +11,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{
     BuildError, CheckedCopy, Crate, DEBIAN_RUSTC, ENTROPY, PROFILE, Toolchain, gather,
@@ -78,7 +78,8 @@ pub fn build(folder: &Path, program: &Path) -> Result<(), BuildError> {
     if !has_package_settings(&folder) {
         compile.args(toolchain.package_settings());
     }
-    compile.args(["--crate-type", crate_types(packages, &library)]);
+    // Without an rlib, it gets link-time optimisation as the module does.
+    compile.args(["--crate-type", "staticlib"]);
     compile.arg("--target-dir").arg(&work).env("RUSTC_WRAPPER", wrapper);
     compile.envs(PROFILE.map(|(key, value)| (format!("CARGO_PROFILE_RELEASE_{key}"), value)));
     // A panic fails one call, as in the module.
@@ -100,14 +101,6 @@ fn output(command: &mut Command) -> Result<String, BuildError> {
         .map_err(|source| BuildError::Run { program, source })?;
     let text = String::from_utf8_lossy(&ran.stdout).into_owned();
     ran.status.success().then_some(text).ok_or(BuildError::Failed)
-}
-
-/// Beside an rlib, cargo leaves out link-time optimisation. The program gets it only if the module does.
-fn crate_types(packages: &[Value], library: &str) -> &'static str {
-    let mut targets = packages.iter().filter_map(|one| one["targets"].as_array()).flatten();
-    let is_alone =
-        targets.any(|one| one["name"] == library && one["crate_types"] == json!(["cdylib"]));
-    if is_alone { "staticlib" } else { "staticlib,rlib" }
 }
 
 fn sdk_sources(packages: &[Value]) -> Option<PathBuf> {

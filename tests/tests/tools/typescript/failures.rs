@@ -36,6 +36,7 @@ fn failures_of_timers_messages_callbacks_and_workflows_name_key_and_method() {
         let shown = wait_for(&remedy, PATIENCE, shown);
         let raise = "--keyspace clock plugin activate clock 0.1.0 --fuel 400000000`";
         assert!(shown.contains(raise), "{shown}");
+        assert_eq!(shown.contains("a turn gets 10 times"), method == "nap", "{shown}");
     }
     let failed = wait_for("all failures", PATIENCE, || {
         let calls = calls_in(&run("--output json plugin logs --failures").json());
