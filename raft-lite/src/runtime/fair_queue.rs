@@ -27,6 +27,9 @@ use crate::{
 
 /// The extra turns that one queue has under way at most.
 const EXTRA_TURNS: usize = 3;
+/// An expensive tenant's turn is long from this time on, whatever its weight. The state machine may run such
+/// entries on another thread, whose processor time the weight lacks.
+const LONG_TURN: Duration = Duration::from_millis(4);
 
 /// The waiting tasks of a group that has some, or is in a turn.
 struct Backlog {
@@ -210,7 +213,7 @@ impl FairQueue {
     pub(super) fn end(&mut self, turn: Turn, took: Duration, expensive: &[GroupId]) {
         let Turn { tenant, groups, is_extra, light_batches, destroys, weight } = turn;
         let account = self.accounts.entry(tenant).or_default();
-        if weight > Some(0) {
+        if weight > Some(0) || (account.expensive.is_some() && took >= LONG_TURN) {
             account.has_neighbours = self.cores.light_batches() != light_batches;
         }
         if weight.is_some() && !account.is_heavy() {

@@ -133,24 +133,27 @@ fn extra_turns_delay_no_other_tenant_and_cease_when_it_needs_the_core() {
 
 #[test]
 fn extra_turns_leave_a_core_while_a_light_tenant_writes() {
-    let expensive = [GroupId(100)];
-    let mut queue = knowing(&expensive);
-    queue.cores.set_count(3);
-    (100..104).for_each(|group| push(&mut queue, group, 9));
-    let round = |has_neighbour| {
-        let long = turns_of(&mut queue);
-        if has_neighbour {
-            push(&mut queue, 200, 1);
-            let (turn, _) = queue.begin().unwrap();
-            queue.end(Turn { weight: Some(0), ..turn }, MS, &expensive);
-        }
-        let count = long.len();
-        for turn in long {
-            queue.end(Turn { weight: Some(9), ..turn }, MS, &expensive);
-        }
-        count
-    };
-    assert_eq!([false, true, true, false, false].map(round), [3, 3, 2, 2, 3]);
+    // A turn that waits for another thread takes long, but has no weight.
+    for (weight, took) in [(Some(9), MS), (Some(0), 100 * MS)] {
+        let expensive = [GroupId(100)];
+        let mut queue = knowing(&expensive);
+        queue.cores.set_count(3);
+        (100..104).for_each(|group| push(&mut queue, group, 9));
+        let round = |has_neighbour| {
+            let long = turns_of(&mut queue);
+            if has_neighbour {
+                push(&mut queue, 200, 1);
+                let (turn, _) = queue.begin().unwrap();
+                queue.end(Turn { weight: Some(0), ..turn }, MS, &expensive);
+            }
+            let count = long.len();
+            for turn in long {
+                queue.end(Turn { weight, ..turn }, took, &expensive);
+            }
+            count
+        };
+        assert_eq!([false, true, true, false, false].map(round), [3, 3, 2, 2, 3], "{weight:?}");
+    }
 }
 
 #[test]
