@@ -29,16 +29,23 @@ fn shown_within(bytes: &[u8], most: usize) -> String {
     format!("{quote}{}{quote}{rest}", escaped(cut))
 }
 
+/// A control character, a character of the property `Bidi_Control`, or the separator U+2028 or U+2029.
+fn steers_a_terminal(letter: char) -> bool {
+    letter.is_control()
+        || matches!(
+            letter,
+            '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
+        )
+}
+
 fn escaped(bytes: &[u8]) -> String {
     let mut text = String::new();
     for chunk in bytes.utf8_chunks() {
         for letter in chunk.valid().chars() {
-            match u8::try_from(letter) {
-                Ok(b' '..=b'~') => text.push(letter),
-                Ok(byte @ ..=0x7f) => text.extend(byte.escape_ascii().map(char::from)),
-                // A combining mark counts as printable only after another letter.
-                _ if format!(" {letter}").escape_debug().count() == 2 => text.push(letter),
-                _ => text.extend(letter.to_string().as_bytes().escape_ascii().map(char::from)),
+            if steers_a_terminal(letter) {
+                text.extend(letter.to_string().as_bytes().escape_ascii().map(char::from));
+            } else {
+                text.push(letter);
             }
         }
         text.extend(chunk.invalid().escape_ascii().map(char::from));
