@@ -28,12 +28,14 @@ class Node:
         self.process = Process(self._command, **self._launch)
 
     def disk_mib(self) -> float:
-        blocks = 0
+        """A file with several hard links counts once."""
+        blocks: dict[int, int] = {}
         for folder, _, files in os.walk(self.folder):
             for name in files:
                 with suppress(FileNotFoundError):
-                    blocks += os.stat(os.path.join(folder, name)).st_blocks
-        return blocks * 512 / MIB
+                    status = os.stat(os.path.join(folder, name))
+                    blocks[status.st_ino] = status.st_blocks
+        return sum(blocks.values()) * 512 / MIB
 
 
 @dataclass(frozen=True)
