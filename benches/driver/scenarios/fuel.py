@@ -110,7 +110,7 @@ def describe(results: Results) -> Section:
     }
     text = (
         f"One node, one TypeScript command at a time over HTTP; rounds: {results.options.rounds}. A new keyspace has "
-        f"{results.samples[0]['default']:,} units of fuel, and had {PREVIOUS_FUEL:,} up to 0.3.0. "
+        f"{results.samples[0]['default']:,} units of fuel, and `default` has {PREVIOUS_FUEL:,}. "
         "**A call above 100 % runs out of fuel** unless you raise `--fuel`.\n"
         "The Markdown is from this manual, and the YAML describes services. "
         "For a step, the fuel is that of the method that stores the floats, and the time is the whole run's."
