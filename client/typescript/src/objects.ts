@@ -12,7 +12,7 @@ import { type Channel, decoded } from "./transport.js";
 import { type TopicEvent, Watch, type WatchOptions, watchTopics } from "./watch.js";
 
 export interface KeysOptions extends CallOptions {
-  /** 1 to 10,000 keys; 1,000 by default. */
+  /** 1 to 10,000 keys; 10,000 by default, since each page queries every slot. */
   pageSize?: number;
 }
 
@@ -91,7 +91,7 @@ export class Objects<M = AnyMethods, E = unknown> extends Handles<M> implements 
   /** The keys with a prefix, in order. The timeout applies to each page. */
   async *keys(prefix = "", options: KeysOptions = {}): AsyncGenerator<string, void> {
     checkOptions(options, "pageSize");
-    const query = { type: this.#encodedType, limit: whole("pageSize", options.pageSize ?? 1000, 1, 10_000) };
+    const query = { type: this.#encodedType, limit: whole("pageSize", options.pageSize ?? 10_000, 1, 10_000) };
     const headers: Record<string, string> = { "raftkv-prefix": percent("prefix", prefix) };
     const request = { method: "GET", path: "/objects", query, headers };
     const read = decoded((body) => {

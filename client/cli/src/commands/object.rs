@@ -17,8 +17,9 @@ use crate::{
     retry::Effect,
 };
 
-/// The keys that one request asks for.
-const PAGE_KEYS: u64 = 1000;
+/// The keys that one request asks for: the most that a node gives by default. Each page queries every
+/// slot, and each slot reads 4 KiB ahead, so a smaller page discards most of the rows that it reads.
+const PAGE_KEYS: u64 = 10_000;
 
 pub async fn object(
     remote: &Remote,

@@ -328,7 +328,7 @@ class Objects(Generic[H, E]):
             query = query(self._inner._handle(key, Query))
         return Subscription(self._client._run(self._inner._subscribe(key, query, arguments)))
 
-    def keys(self, prefix: str = "", *, page_size: int = 1000) -> Iterator[str]:
+    def keys(self, prefix: str = "", *, page_size: int = 10_000) -> Iterator[str]:
         """Yields the keys with a prefix in order, page by page."""
         cursor: str | None = ""
         while cursor is not None:

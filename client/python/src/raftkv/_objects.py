@@ -185,7 +185,7 @@ class AsyncObjects(Generic[H, E]):
             key, await query if inspect.isawaitable(query) else query, arguments
         )
 
-    async def keys(self, prefix: str = "", *, page_size: int = 1000) -> AsyncIterator[str]:
+    async def keys(self, prefix: str = "", *, page_size: int = 10_000) -> AsyncIterator[str]:
         """Yields the keys with a prefix in order, page by page."""
         cursor: str | None = ""
         while cursor is not None:
