@@ -20,6 +20,8 @@ use crate::{
 
 /// The slots that are asked together, which bounds their answers.
 const SLOTS_AT_ONCE: usize = 64;
+/// The keys that one slot gives to a page. Its query reads their objects' fields too, which takes fuel.
+const SLOT_KEYS: usize = 1000;
 /// The bytes of keys in a page, unless a single one has more.
 const PAGE_BYTES: usize = 1 << 20;
 
@@ -158,15 +160,16 @@ impl ObjectFront {
     ) -> Result<KeyPage, ServiceError> {
         let (limit, mut fuller) = (listing.limit, Vec::new());
         let all_slots: usize = sources.iter().map(|source| source.slots.len()).sum();
+        let most = limit.min(SLOT_KEYS);
         // Twice a slot's share, since keys are not spread evenly.
-        let share = (2 * limit / all_slots.max(1) + 4).min(limit);
+        let share = (2 * limit / all_slots.max(1) + 4).min(most);
         for source in sources {
             for slots in source.slots.chunks(SLOTS_AT_ONCE) {
                 let firsts = self.ask(source, slots, Listing { limit: share, ..listing }).await?;
                 for (at, first) in firsts.into_iter().enumerate() {
-                    let last = first.keys.last().filter(|_| first.more && share < limit);
+                    let last = first.keys.last().filter(|_| first.more && share < most);
                     fuller.extend(last.map(|last| (source, &slots[at..=at], last.clone())));
-                    page.merge(KeyPage { more: first.more && share == limit, ..first }, limit);
+                    page.merge(KeyPage { more: first.more && share == most, ..first }, limit);
                 }
                 // A slot whose keys reach beyond the page has given enough.
                 fuller.retain(|(.., last)| page.reaches_beyond(last));
@@ -174,7 +177,7 @@ impl ObjectFront {
         }
         for (source, slot, last) in fuller {
             if page.reaches_beyond(&last) {
-                let all = self.ask(source, slot, listing).await?;
+                let all = self.ask(source, slot, Listing { limit: most, ..listing }).await?;
                 all.into_iter().for_each(|all| page.merge(all, limit));
             }
         }

@@ -154,7 +154,8 @@ async fn lists_tables_and_rows_are_paged_in_full_through_a_node_without_a_replic
     });
 
     // The keys with a tag are in one slot, and the others are spread.
-    let mut keys: Vec<_> = (0..300).flat_map(|n| [format!("{n}"), format!("2{{t}}{n}")]).collect();
+    let tagged = (0..1100).map(|n| format!("2{{t}}{n}"));
+    let mut keys: Vec<_> = (0..300).map(|n| format!("{n}")).chain(tagged).collect();
     let objects = &connected.keyspace("seats").objects();
     let holds = keys.iter().map(|key| (&**key, 0)).chain((1..250).map(|seat| ("7", seat)));
     let hold = |(key, seat)| async move {
@@ -180,6 +181,9 @@ async fn lists_tables_and_rows_are_paged_in_full_through_a_node_without_a_replic
     for limit in [7, 100, 10_000] {
         assert_eq!(pages(&format!("?limit={limit}"), "", "keys"), keys, "{limit}");
     }
+    let first = cluster.request(outer, "GET", "/ks/seats/objects?limit=10000", "").json();
+    let is_tagged = |key: &&Value| key.as_str().unwrap().contains("{t}");
+    assert_eq!(first["keys"].as_array().unwrap().iter().filter(is_tagged).count(), 1000);
     assert_eq!(pages("?prefix=29&limit=1", "", "keys").len(), 11);
     let seats = pages("/7?table=seats&limit=60", "/tables/seats", "rows");
     assert!(
@@ -192,7 +196,7 @@ async fn lists_tables_and_rows_are_paged_in_full_through_a_node_without_a_replic
     // A timer's cause is a random value, which can begin like an object's key.
     let is_object = |row: &&str| row.split('\t').nth(1).is_some_and(|key| key.starts_with("\\x08"));
     assert_eq!(run("plugin rows").lines().filter(is_object).count(), keys.len());
-    assert!(run("plugin rows {t}").matches("\t\\x082{t}").count() == 300);
+    assert!(run("plugin rows {t}").matches("\t\\x082{t}").count() == 1100);
     assert_eq!(run("plugin rows --limit 3").lines().count(), 3);
     client(&cluster.node(0).endpoint(), "put greeting hello");
     assert!(client(&cluster.node(0).endpoint(), "plugin rows greeting").contains("hello"));
