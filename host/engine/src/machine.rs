@@ -364,7 +364,7 @@ pub struct Machine {
     appliers: ExecutorPool,
     overlays: Overlays,
     applying: Applying,
-    priorities: Priorities,
+    priorities: Arc<Priorities>,
     /// For queries on the threads that receive them.
     inline_readers: InlineReaders,
     /// For short queries that would hold those threads up.
@@ -425,7 +425,8 @@ impl Machine {
         }
         let long_readers =
             Arc::new(if has_reserve { long_readers.with_reserve() } else { long_readers });
-        let reruns = Reruns::start(plugins.engine(), &long_readers, &replicas);
+        let priorities = Arc::new(Priorities::new(has_extra));
+        let reruns = Reruns::start(plugins.engine(), &long_readers, &replicas, &priorities);
         let machine = Machine {
             reruns: reruns.map_err(OpenError::Thread)?,
             snapshots: snapshots.map_err(OpenError::Thread)?,
@@ -444,7 +445,7 @@ impl Machine {
                 executors - 2 * threads.servers - extra_cores - usize::from(has_reserve),
             ),
             applying: Applying::default(),
-            priorities: Priorities::new(has_extra),
+            priorities,
             inline_readers: InlineReaders::new(plugins.engine().clone(), threads.servers),
             helpers: InlineReaders::new(plugins.engine().clone(), extra_cores),
             extra_cores,

@@ -162,13 +162,25 @@ impl Priorities {
             return job();
         }
         let (began, cpu_before) = (coarse_now(), thread_cpu_time());
-        let has_neighbours = began.as_secs() < self.shared_until.load(Relaxed);
-        let niceness = if has_neighbours { self.records.lock().niceness(work, began) } else { 0 };
+        let niceness = self.niceness(work, began);
         let result = if niceness > 0 { run_lowered(niceness, job) } else { job() };
         let (now, cpu_time) = (coarse_now(), thread_cpu_time().saturating_sub(cpu_before));
         let ran = Ran { calls, niceness, cpu_time, elapsed: now.saturating_sub(began) };
         self.records.lock().note(work, ran, now);
         result
+    }
+
+    /// Repeats a call of this work at the work's priority. A rerun changes no priority.
+    pub(super) fn rerun<T: Send>(&self, work: Work, job: impl FnOnce() -> T + Send) -> T {
+        match self.niceness(work, coarse_now()) {
+            0 => job(),
+            niceness => run_lowered(niceness, job),
+        }
+    }
+
+    fn niceness(&self, work: Work, now: Duration) -> i32 {
+        let has_neighbours = now.as_secs() < self.shared_until.load(Relaxed);
+        if has_neighbours { self.records.lock().niceness(work, now) } else { 0 }
     }
 }
 

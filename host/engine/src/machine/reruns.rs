@@ -35,7 +35,7 @@ use raft_kv_sandbox::{PluginEngine, PluginModule};
 pub(super) use self::tap::ShardTap;
 pub use self::terms::*;
 use self::{kept::Kept, queue::Queue, sample::Sample, worker::Worker};
-use super::{Machine, Shard, executors::ExecutorPool, replicas::Replicas};
+use super::{Machine, Shard, executors::ExecutorPool, priorities::Priorities, replicas::Replicas};
 
 /// The samples, leases and kept calls of a node, and the thread that reruns the samples.
 pub(super) struct Reruns {
@@ -168,9 +168,15 @@ impl Reruns {
         engine: &PluginEngine,
         executors: &Arc<ExecutorPool>,
         replicas: &Arc<Replicas>,
+        priorities: &Arc<Priorities>,
     ) -> io::Result<Self> {
         let shared = Arc::<Shared>::default();
-        let worker = Worker::new(engine.clone(), Arc::clone(executors), Arc::clone(replicas));
+        let worker = Worker::new(
+            engine.clone(),
+            Arc::clone(executors),
+            Arc::clone(replicas),
+            Arc::clone(priorities),
+        );
         let own = Arc::clone(&shared);
         let thread = thread::Builder::new().name("reruns".to_owned());
         Ok(Reruns { shared, thread: Some(thread.spawn(move || worker.run(&own))?) })

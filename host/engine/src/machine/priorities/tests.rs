@@ -87,5 +87,9 @@ fn an_expensive_job_has_a_low_thread_only_beside_a_neighbour_and_its_time_is_the
     let (thread, niceness) = run(WORK);
     assert!(thread != normal.0 && (niceness > normal.1 || niceness == MOST_NICENESS));
     assert_eq!(own(), normal);
+    for _ in 0..=CHEAP_JOBS {
+        assert_ne!(priorities.rerun(WORK, own).0, normal.0, "a rerun is no cheap job");
+    }
+    assert_eq!(priorities.rerun(Work::Reads(Tenant(1)), own), normal);
     assert_eq!([Work::Commands(Tenant::DEFAULT); 2].map(run), [normal; 2]);
 }

@@ -74,7 +74,7 @@ impl Worker {
         let fork = migrated.as_ref().unwrap_or(&sample.fork);
         let attempt =
             Attempt { module, limits: limits_of(allowance), invocation: &invocation, fork };
-        let tried = attempt.run(&self.executors)?;
+        let tried = attempt.run(&self.executors, &self.priorities)?;
         if tried.is_unfinished {
             return Ok(Finding::NotCompared(NotCompared::LongRun));
         }

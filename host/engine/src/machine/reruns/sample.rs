@@ -3,13 +3,18 @@
 use std::{any::Any, sync::Arc, time::Instant};
 
 use raft_kv_sandbox::{
-    HostError, Invocation, Limits, PluginFailure, PluginModule, PluginStorage, Rerun, without_log,
+    Executor, HostError, Invocation, InvocationKind, Limits, PluginFailure, PluginModule,
+    PluginStorage, Rerun, without_log,
 };
 use raft_kv_storage::{Fork, Slot};
 use raft_lite::Tenant;
 
 use super::{Candidate, KeptCall};
-use crate::machine::{OverlayStorage, Shard, ShardPlugin, executors::ExecutorPool};
+use crate::machine::{
+    OverlayStorage, Shard, ShardPlugin,
+    executors::ExecutorPool,
+    priorities::{Priorities, Work},
+};
 
 pub(super) struct Sample {
     /// Its entry in a list of calls, still without a record.
@@ -59,12 +64,33 @@ impl Attempt<'_> {
     }
 
     /// Runs the call without any effect.
-    pub(super) fn run(&self, executors: &ExecutorPool) -> Result<Rerun, HostError> {
-        executors.run_for(Tenant(self.invocation.call.environment.keyspace), |executor| {
+    pub(super) fn run(
+        &self,
+        executors: &ExecutorPool,
+        priorities: &Priorities,
+    ) -> Result<Rerun, HostError> {
+        executors.run_for(self.tenant(), |executor| self.run_on(executor, priorities))
+    }
+
+    /// The same on this executor. The call has the priority that its original would have now.
+    pub(super) fn run_on(
+        &self,
+        executor: &mut Executor,
+        priorities: &Priorities,
+    ) -> Result<Rerun, HostError> {
+        let work = match self.invocation.kind {
+            InvocationKind::Command | InvocationKind::Migration => Work::Commands(self.tenant()),
+            InvocationKind::Query | InvocationKind::Turn => Work::Reads(self.tenant()),
+        };
+        priorities.rerun(work, || {
             without_log(|| {
                 executor.rerun(self.module, &self.limits, self.invocation, self.storage())
             })
         })
+    }
+
+    fn tenant(&self) -> Tenant {
+        Tenant(self.invocation.call.environment.keyspace)
     }
 }
 

@@ -15,7 +15,9 @@ use super::{
     record::Draft,
     sample::{Attempt, Sample},
 };
-use crate::machine::{Shard, executors::ExecutorPool, replicas::Replicas, steps::AnyError};
+use crate::machine::{
+    Shard, executors::ExecutorPool, priorities::Priorities, replicas::Replicas, steps::AnyError,
+};
 
 /// A rerun is paid for by this many times its processor time.
 const TIME_FACTOR: u32 = 20;
@@ -48,6 +50,7 @@ pub(super) struct Worker {
     engine: PluginEngine,
     pub(super) executors: Arc<ExecutorPool>,
     replicas: Arc<Replicas>,
+    pub(super) priorities: Arc<Priorities>,
     /// Made at the first fault, and dropped when there is nothing to do.
     tracer: Option<Tracer>,
     /// The reruns so far are paid for at this time.
@@ -59,8 +62,9 @@ impl Worker {
         engine: PluginEngine,
         executors: Arc<ExecutorPool>,
         replicas: Arc<Replicas>,
+        priorities: Arc<Priorities>,
     ) -> Self {
-        Worker { engine, executors, replicas, tracer: None, paid_at: Instant::now() }
+        Worker { engine, executors, replicas, priorities, tracer: None, paid_at: Instant::now() }
     }
 
     /// Works until the machine is dropped.
@@ -121,7 +125,7 @@ impl Worker {
     }
 
     fn examine(&mut self, sample: &Sample, earlier: &MethodCounts) -> Result<Finding, AnyError> {
-        let rerun = sample.original().run(&self.executors)?;
+        let rerun = sample.original().run(&self.executors, &self.priorities)?;
         match &sample.candidate {
             _ if rerun.is_unfinished => Ok(Finding::NotCompared(NotCompared::LongRun)),
             None => self.record(sample, rerun),
@@ -174,7 +178,7 @@ impl Worker {
             None => Tracer::new(&self.engine)?,
         };
         self.tracer.insert(tracer).backtrace(attempt.module, |executor, module| {
-            executor.rerun(module, &attempt.limits, attempt.invocation, attempt.storage())
+            Attempt { module, ..attempt }.run_on(executor, &self.priorities)
         })
     }
 }
