@@ -464,8 +464,16 @@ pub(super) async fn sample_keys(client: &RaftKVClient, limit: u32) -> Result<Vec
     let mut keys = Vec::new();
     for one in interface.map_err(|message| Error::BadResponse { message })?.types() {
         let objects = one.added_name().map_or_else(|| main.clone(), |name| main.of_type(name));
-        let page = objects.keys("", "", limit).await?;
-        keys.extend(page.keys.into_iter().enumerate());
+        let (mut listed, mut cursor) = (Vec::new(), String::new());
+        loop {
+            let page = objects.keys("", &cursor, limit - listed.len() as u32).await?;
+            listed.extend(page.keys);
+            cursor = page.cursor;
+            if cursor.is_empty() || listed.len() >= limit as usize {
+                break;
+            }
+        }
+        keys.extend(listed.into_iter().enumerate());
     }
     keys.sort();
     Ok(keys.into_iter().map(|(_, key)| key).collect())
