@@ -4,7 +4,7 @@ use std::{fs, process::Command, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use raft_kv_proto::{
-    message,
+    message, slot_of,
     v1::{self, objects_client::ObjectsClient},
 };
 use raft_kv_tests::{Cluster, ClusterOptions, Node, cli, wait_for};
@@ -182,8 +182,10 @@ async fn lists_tables_and_rows_are_paged_in_full_through_a_node_without_a_replic
         assert_eq!(pages(&format!("?limit={limit}"), "", "keys"), keys, "{limit}");
     }
     let first = cluster.request(outer, "GET", "/ks/seats/objects?limit=10000", "").json();
-    let is_tagged = |key: &&Value| key.as_str().unwrap().contains("{t}");
-    assert_eq!(first["keys"].as_array().unwrap().iter().filter(is_tagged).count(), 1000);
+    let slots = connected.admin().keyspace("seats").await.unwrap().slots;
+    let slot = |key: &str| slot_of(key.as_bytes(), slots);
+    let is_in_tags_slot = |key: &&Value| slot(key.as_str().unwrap()) == slot("{t}");
+    assert_eq!(first["keys"].as_array().unwrap().iter().filter(is_in_tags_slot).count(), 1000);
     assert_eq!(pages("?prefix=29&limit=1", "", "keys").len(), 11);
     let seats = pages("/7?table=seats&limit=60", "/tables/seats", "rows");
     assert!(
