@@ -4,6 +4,7 @@ mod live;
 mod runs;
 
 use bytes::Bytes;
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use raft_kv_proto::{
     message,
     object::{ObjectError, method_call},
@@ -15,6 +16,10 @@ use crate::{
     Call, Error, PluginErrorKind, RaftKVClient, Result, object_type::ObjectType, rpc::objects,
 };
 pub use live::Subscription;
+
+/// The keys that one request asks for: the most that a node gives by default. Each page queries every
+/// slot, and each slot reads 4 KiB ahead, so a smaller page discards most of the rows that it reads.
+const PAGE_KEYS: u64 = 10_000;
 
 /// The objects of a client's keyspace; see [`RaftKVClient::objects`].
 #[derive(Clone, Debug)]
@@ -73,6 +78,29 @@ impl Objects {
             self.object_type.confirm(objects(channel).list(request).await?)
         };
         Ok(self.client.cluster.call_within(self.bind().await?, request, ask).await?.answer)
+    }
+
+    /// The keys with a prefix that follow the key `after`, in order, up to `limit`. An empty `after` begins with the
+    /// first key. The stream reads the pages of [`Objects::keys`] as it needs them.
+    pub fn list(
+        &self,
+        prefix: &str,
+        after: &str,
+        limit: u64,
+    ) -> impl Stream<Item = Result<String>> + Send + Unpin {
+        let next_page = move |(cursor, left): (String, u64)| async move {
+            if left == 0 {
+                return Result::<_>::Ok(None);
+            }
+            let page = self.keys(prefix, &cursor, left.min(PAGE_KEYS) as u32).await?;
+            let left = if page.cursor.is_empty() {
+                0
+            } else {
+                left.saturating_sub(page.keys.len() as u64)
+            };
+            Ok(Some((stream::iter(page.keys).map(Ok), (page.cursor, left))))
+        };
+        stream::try_unfold((after.to_owned(), limit), next_page).try_flatten().boxed()
     }
 
     /// An object's state as JSON, with the first 100 rows of each table.

@@ -4,6 +4,7 @@ mod restore;
 
 use std::io;
 
+use futures::TryStreamExt;
 use raft_kv_client::{Error, Objects, RaftKVClient, ShowObjectRequest};
 use raft_kv_interface::{Interface, Kind};
 use raft_kv_proto::message;
@@ -16,10 +17,6 @@ use crate::{
     args::{Method, ObjectCommand, Output},
     retry::Effect,
 };
-
-/// The keys that one request asks for: the most that a node gives by default. Each page queries every
-/// slot, and each slot reads 4 KiB ahead, so a smaller page discards most of the rows that it reads.
-const PAGE_KEYS: u64 = 10_000;
 
 pub async fn object(
     remote: &Remote,
@@ -59,8 +56,15 @@ async fn on_objects(
             () = stdout_closed() => Ok(()),
         },
         ObjectCommand::List { prefix, object_type, limit, after } => {
-            list_objects(printer, &of_type(object_type), &prefix, after, limit.unwrap_or(u64::MAX))
-                .await
+            let objects = of_type(object_type);
+            let mut keys = objects.list(&prefix, &after, limit.unwrap_or(u64::MAX));
+            while let Some(key) = keys.try_next().await? {
+                match printer.output {
+                    Output::Text => writeln!(printer.out, "{}", escape(&key))?,
+                    Output::Json => printer.json(&json!({ "key": key }))?,
+                }
+            }
+            Ok(())
         }
         ObjectCommand::Show { key, object_type, table, cursor, limit } => {
             let (table, cursor) = (table.unwrap_or_default(), cursor.unwrap_or_default());
@@ -133,27 +137,6 @@ async fn subscribe(
             }
             Err(error) => printer.warn(&Failure::from(error).message()),
         }
-    }
-    Ok(())
-}
-
-async fn list_objects(
-    printer: &mut Printer,
-    objects: &Objects,
-    prefix: &str,
-    mut cursor: String,
-    mut left: u64,
-) -> Result {
-    while left > 0 {
-        let page = objects.keys(prefix, &cursor, left.min(PAGE_KEYS) as u32).await?;
-        for key in &page.keys {
-            match printer.output {
-                Output::Text => writeln!(printer.out, "{}", escape(key))?,
-                Output::Json => printer.json(&json!({ "key": key }))?,
-            }
-        }
-        cursor = page.cursor;
-        left = if cursor.is_empty() { 0 } else { left.saturating_sub(page.keys.len() as u64) };
     }
     Ok(())
 }

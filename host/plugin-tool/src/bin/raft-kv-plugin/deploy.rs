@@ -8,6 +8,7 @@ mod shadow;
 use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
+use futures::TryStreamExt;
 use raft_kv_client::{
     Activation, Change, ClusterOperation, ClusterShard, ClusterState, CredentialFlags, Error,
     NewKeyspace, OperationState, PluginInfo, RaftKVClient, duration,
@@ -464,15 +465,7 @@ pub(super) async fn sample_keys(client: &RaftKVClient, limit: u32) -> Result<Vec
     let mut keys = Vec::new();
     for one in interface.map_err(|message| Error::BadResponse { message })?.types() {
         let objects = one.added_name().map_or_else(|| main.clone(), |name| main.of_type(name));
-        let (mut listed, mut cursor) = (Vec::new(), String::new());
-        loop {
-            let page = objects.keys("", &cursor, limit - listed.len() as u32).await?;
-            listed.extend(page.keys);
-            cursor = page.cursor;
-            if cursor.is_empty() || listed.len() >= limit as usize {
-                break;
-            }
-        }
+        let listed: Vec<String> = objects.list("", "", limit.into()).try_collect().await?;
         keys.extend(listed.into_iter().enumerate());
     }
     keys.sort();
