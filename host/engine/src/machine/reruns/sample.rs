@@ -89,7 +89,7 @@ impl Attempt<'_> {
         })
     }
 
-    fn tenant(&self) -> Tenant {
+    pub(super) fn tenant(&self) -> Tenant {
         Tenant(self.invocation.call.environment.keyspace)
     }
 }
