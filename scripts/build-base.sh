@@ -22,14 +22,14 @@ source=$folder/base/source
 programs=$folder/base/bin
 profile=${3:-release}
 dist=$(sed -n '/^\[profile\.dist\]$/,/^$/p' Cargo.toml)
-stamp=$commit
-[ "$profile" != dist ] || stamp="$commit $dist"
-names='raft-kv raft-kv-benchmark'
+names='raft-kv raft-kv-benchmark raft-kv-plugin'
 output=$profile
 if [ "$profile" = dev ]; then
-    stamp="$commit dev" output=debug names='raft-kv raft-kv-client'
+    output=debug names='raft-kv raft-kv-client'
     export CARGO_INCREMENTAL=0
 fi
+stamp="$commit $profile $names"
+[ "$profile" != dist ] || stamp="$stamp $dist"
 if [ "$(cat "$programs/COMMIT" 2>/dev/null)" = "$stamp" ]; then exit 0; fi
 
 target=$folder/base/target

@@ -9,7 +9,8 @@ from pathlib import Path
 import raftkv
 from bench import Bench
 from cluster import Cluster
-from options import REPOSITORY
+from errors import UsageError
+from options import REPOSITORY, Options
 from processes import Command, run, say
 
 
@@ -29,6 +30,12 @@ SCORES = {
     "Rust": Plugin("scores-rs", "rust", "scores.rs"),
     "TypeScript": Plugin("scores-ts", "typescript", "scores.ts"),
 }
+
+
+def check_base(options: Options) -> None:
+    """An earlier build runs modules of its own SDK."""
+    if options.base and not (options.base / "raft-kv-plugin").exists():
+        raise UsageError(f"the plugins of --base are built by its raft-kv-plugin: put that into {options.base}")
 
 
 def create(bench: Bench, plugin: Plugin, tool: Path) -> Path:

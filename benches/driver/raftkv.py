@@ -80,6 +80,12 @@ def base(bench: Bench) -> Path | None:
     return folder
 
 
+def builds(bench: Bench) -> dict[str, Path]:
+    """The folders of the measured build and of the earlier one, by their names in a table."""
+    earlier = base(bench)
+    return {"RaftKV": bench.options.programs, **({"base": earlier} if earlier else {})}
+
+
 def _slots(shards: int) -> int:
     """The default of 256 if that is enough, or else four slots a shard as far as a cluster can have them."""
     return 256 if shards <= 256 else min(1 << (4 * shards - 1).bit_length(), 16384)

@@ -53,7 +53,7 @@ def from_page_cache(options: Options, cluster: Cluster) -> Figures:
 
 def measure(bench: Bench) -> None:
     options, clusters = bench.options, {}
-    builds = {"RaftKV": options.programs, **({"base": options.base} if options.base else {})}
+    builds = raftkv.builds(bench)
     bench.require_disk(len(builds) * (2 * options.records * load.RECORD_BYTES + 1e9))
     settings = bench.folder("settings") / "node.toml"
     settings.write_text(f"[storage]\nblock-cache-bytes = {BLOCK_CACHE_MIB * MIB}\n")

@@ -16,12 +16,12 @@ import wrk
 from application import PROGRAMS, Connection, in_parallel
 from bench import Bench
 from charts import Bar, Chart
-from errors import RunError, UsageError
+from errors import RunError
 from modules import COUNTERS, SCORES
 from options import Options
-from results import Results
+from results import Case, Results
 from scenario import Scenario, Section, method
-from tables import ERRORS, figure, grid, ratios, system, work
+from tables import ERRORS, Column, figure, grid, number, ratios, system, work
 from wrk import Call, Target
 
 from .peers import only_raftkv
@@ -37,12 +37,7 @@ Modules = Mapping[tuple[str, str, str], Path]
 
 def check(options: Options) -> None:
     wrk.check(options)
-    if options.base and not (options.base / "raft-kv-plugin").exists():
-        raise UsageError(f"objects requires the earlier build's raft-kv-plugin in {options.base}: put it there")
-
-
-def builds(options: Options) -> dict[str, Path]:
-    return {"RaftKV": options.programs, **({"base": options.base} if options.base else {})}
+    modules.check_base(options)
 
 
 def works(options: Options, nodes: int) -> dict[str, tuple[str, Call]]:
@@ -75,7 +70,7 @@ def start(bench: Bench, stack: ExitStack, built: Modules, nodes: int) -> dict[st
     targets: dict[str, dict[str, Target]] = {kind: {} for kind, _ in works(bench.options, nodes).values()}
     clusters = {
         build: stack.enter_context(raftkv.start(bench, raftkv.Setup(nodes=nodes, shards=1, programs=programs)))
-        for build, programs in builds(bench.options).items()
+        for build, programs in raftkv.builds(bench).items()
     }
     for (build, kind, language), module in built.items():
         if kind in targets:
@@ -125,7 +120,7 @@ def measure(bench: Bench) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     built = {
         (build, kind, language): modules.build(bench, plugin, programs)
-        for build, programs in builds(bench.options).items()
+        for build, programs in raftkv.builds(bench).items()
         for kind, plugins in PLUGINS.items()
         for language, plugin in plugins.items()
     }
@@ -148,8 +143,19 @@ def chart(results: Results) -> Chart | str:
     return Chart("objects.svg", "TypeScript objects on one node", unit, groups) if groups else ""
 
 
+def against_base(name: str) -> Column:
+    """The figure as a multiple of the earlier build's, in the same language."""
+
+    def cell(results: Results, case: Case) -> str:
+        return number(results.ratio(case, (case[0], case[1].replace("RaftKV", "base")), name), 2)
+
+    return cell
+
+
 def describe(results: Results) -> Section:
     multiples = {**ratios(results, "Restate", {"calls/s": "rate"}), **ratios(results, "workerd", {"calls/s": "rate"})}
+    if results.options.base:
+        multiples |= {"calls/s : base": against_base("rate"), "CPU : base": against_base("cpu")}
     columns = {
         "work": work,
         "system": system,

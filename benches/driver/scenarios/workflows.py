@@ -5,6 +5,7 @@ import random
 import time
 import uuid
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -85,7 +86,7 @@ def title(steps: int, callers: int) -> str:
 def compare(bench: Bench, systems: Mapping[str, System]) -> None:
     """The longest run takes minutes, so each system has only one."""
     options, most = bench.options, max(bench.options.callers)
-    main = {name: one for name, one in systems.items() if name in ("RaftKV", "Restate")}
+    main = {name: one for name, one in systems.items() if name != LOCAL}
 
     def measures(steps: int, callers: int) -> dict[str, Measure]:
         chosen = systems if steps == SHORT else main
@@ -103,19 +104,21 @@ def compare(bench: Bench, systems: Mapping[str, System]) -> None:
 
 
 def measure(bench: Bench) -> None:
-    module = modules.build(bench, application.PLUGIN)  # npm needs the network.
+    builds = raftkv.builds(bench)
+    # npm needs the network.
+    built = {name: modules.build(bench, application.PLUGIN, programs) for name, programs in builds.items()}
     if bench.options.restate:
         network.isolate()
-    with raftkv.start(bench, raftkv.Setup(shards=1)) as cluster:
-        objects = modules.deploy(bench, cluster, module, SHARDS)
-        systems = {"RaftKV": System(cluster, partial(on_raftkv, objects))}
+    with ExitStack() as stack:
+        systems = {}
+        for name, programs in builds.items():
+            cluster = stack.enter_context(raftkv.start(bench, raftkv.Setup(shards=1, programs=programs)))
+            systems[name] = System(cluster, partial(on_raftkv, modules.deploy(bench, cluster, built[name], SHARDS)))
         if peer := bench.optional("Restate", restate.start):
-            with peer:
-                systems["Restate"] = System(peer, partial(on_restate, "calls"))
-                systems[LOCAL] = System(peer, partial(on_restate, "local"))
-                compare(bench, systems)
-        else:
-            compare(bench, systems)
+            stack.enter_context(peer)
+            systems["Restate"] = System(peer, partial(on_restate, "calls"))
+            systems[LOCAL] = System(peer, partial(on_restate, "local"))
+        compare(bench, systems)
 
 
 def against_the_aim(results: Results) -> str:
@@ -138,6 +141,7 @@ def describe(results: Results) -> Section:
         "p99": figure("p99", 1),
         "CPU (ms)": figure("cpu", 2),
         **ratios(results, "Restate", {"runs/s": "rate"}),
+        **ratios(results, "base", {"runs/s": "rate", "CPU": "cpu"}),
     }
     one_run = {
         "work": work,
@@ -161,6 +165,5 @@ def describe(results: Results) -> Section:
     ]
 
 
-SCENARIO = Scenario(
-    "workflows", "Workflows", measure, describe, programs=application.PROGRAMS, defaults={"callers": (1, 64)}
-)
+DEFAULTS = {"callers": (1, 64)}
+SCENARIO = Scenario("workflows", "Workflows", measure, describe, application.PROGRAMS, DEFAULTS, modules.check_base)
