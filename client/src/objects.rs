@@ -4,7 +4,10 @@ mod live;
 mod runs;
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt, TryStreamExt, stream};
+use futures::{
+    StreamExt, TryStreamExt,
+    stream::{self, BoxStream},
+};
 use raft_kv_proto::{
     message,
     object::{ObjectError, method_call},
@@ -82,12 +85,12 @@ impl Objects {
 
     /// The keys with a prefix that follow the key `after`, in order, up to `limit`. An empty `after` begins with the
     /// first key. The stream reads the pages of [`Objects::keys`] as it needs them.
-    pub fn list(
-        &self,
-        prefix: &str,
+    pub fn list<'a>(
+        &'a self,
+        prefix: &'a str,
         after: &str,
         limit: u64,
-    ) -> impl Stream<Item = Result<String>> + Send + Unpin {
+    ) -> BoxStream<'a, Result<String>> {
         let next_page = move |(cursor, left): (String, u64)| async move {
             if left == 0 {
                 return Result::<_>::Ok(None);
