@@ -13,7 +13,6 @@ use super::{
 use crate::machine::{
     activation::{ForkSwitch, Migrated},
     environment_of, limits_of,
-    priorities::Work,
     steps::AnyError,
 };
 
@@ -60,10 +59,8 @@ impl Worker {
         let slots = invocation.call.environment.slots;
         invocation.call.environment = Environment { slots, ..environment_of(&after) };
         let switch = ForkSwitch { from: (sample.original().module, before), to: (module, &after) };
-        let (executors, fork, call) = (&self.executors, &sample.fork, &sample.invocation.call);
-        let migrate = || switch.run(executors, fork, call).map_err(|error| error.to_string());
-        let work = Work::Commands(sample.original().tenant());
-        let migrated = match self.priorities.rerun(work, migrate)? {
+        // A migration keeps normal priority: it can be far longer than the calls that decide the keyspace's priority.
+        let migrated = match switch.run(&self.executors, &sample.fork, &sample.invocation.call)? {
             Migrated::Unchanged => None,
             Migrated::Changed(fork) => Some(fork),
             Migrated::TooLong => return Ok(Finding::NotCompared(NotCompared::LongMigration)),

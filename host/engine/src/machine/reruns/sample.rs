@@ -89,7 +89,7 @@ impl Attempt<'_> {
         })
     }
 
-    pub(super) fn tenant(&self) -> Tenant {
+    fn tenant(&self) -> Tenant {
         Tenant(self.invocation.call.environment.keyspace)
     }
 }
