@@ -21,7 +21,7 @@ from modules import COUNTERS, SCORES
 from options import Options
 from results import Case, Results
 from scenario import Scenario, Section, method
-from tables import ERRORS, Column, figure, grid, number, ratios, system, work
+from tables import ERRORS, Column, figure, grid, ratio, ratios, system, work
 from wrk import Call, Target
 
 from .peers import only_raftkv
@@ -147,14 +147,14 @@ def against_base(name: str) -> Column:
     """The figure as a multiple of the earlier build's, in the same language."""
 
     def cell(results: Results, case: Case) -> str:
-        return number(results.ratio(case, (case[0], case[1].replace("RaftKV", "base")), name), 2)
+        return ratio(name, case[1].replace("RaftKV", "base"))(results, case)
 
     return cell
 
 
 def describe(results: Results) -> Section:
     multiples = {**ratios(results, "Restate", {"calls/s": "rate"}), **ratios(results, "workerd", {"calls/s": "rate"})}
-    if results.options.base:
+    if any(name.startswith("base") for _, name in results.cases()):
         multiples |= {"calls/s : base": against_base("rate"), "CPU : base": against_base("cpu")}
     columns = {
         "work": work,
