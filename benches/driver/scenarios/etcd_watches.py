@@ -85,11 +85,10 @@ class Store:
 
 def measure(bench: Bench) -> None:
     stores = {}
-    for name, programs in {"RaftKV": bench.options.programs, "base": raftkv.base(bench)}.items():
-        if programs:
-            cluster = raftkv.start(bench, raftkv.Setup(shards=1, programs=programs))
-            raftkv.create_etcd(bench, cluster)
-            stores[name] = Store(cluster, "/ks/etcd")
+    for name, programs in raftkv.builds(bench).items():
+        cluster = raftkv.start(bench, raftkv.Setup(shards=1, programs=programs))
+        raftkv.create_etcd(bench, cluster)
+        stores[name] = Store(cluster, "/ks/etcd")
     if peer := bench.optional("etcd", partial(etcd.start, client="its JSON gateway")):
         stores["etcd"] = Store(peer, "")
     bench.interleave(
