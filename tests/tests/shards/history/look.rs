@@ -1,8 +1,8 @@
 //! Looking back by the command line: `history changes`, `export --before`, and the undo of `delete --prefix`.
 
-use std::process::Command;
+use std::{process::Command, time::Duration};
 
-use raft_kv_tests::{Node, NodeOptions, cli, docs::bash, workspace};
+use raft_kv_tests::{Node, NodeOptions, cli, docs::bash, wait_for, workspace};
 use serde_json::Value;
 
 use super::run;
@@ -176,6 +176,9 @@ fn an_export_of_a_moment_equals_the_export_of_that_time() {
     {
         run(&node, line, 0);
     }
+    // A read may see a key for 250 ms after its deadline.
+    let is_gone = || (cli::run(&node.endpoint(), ["get", "k/brief"]).code == 1).then_some(());
+    wait_for("the key to expire", Duration::from_secs(30), is_gone);
     let good = mark(&node, "default");
     let lines = ["export", "export k/1", "export k/timed", "export none"];
     let then = lines.map(|line| exported(&node, line));

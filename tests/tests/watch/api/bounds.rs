@@ -178,10 +178,12 @@ async fn the_client_resumes_a_watch_that_was_cut_for_its_memory() {
 async fn one_of_ten_thousand_idle_watches_gets_its_event() {
     let node = start("");
     put(&node, "first", b"");
+    // At the default interval, 2,000 progress marks a second take all the CPU time that the node gets beside other tests.
+    let idle = |key: String| message!(v1::WatchRequest { progress_ms: 60_000, ..of_key(&key, "") });
     let mut watches = Vec::new();
     for connection in 0..100 {
         let channel = node.channel().await;
-        let open = |place| Watch::open(&channel, of_key(&format!("{connection}-{place}"), ""));
+        let open = |place| Watch::open(&channel, idle(format!("{connection}-{place}")));
         watches.extend(try_join_all((0..100).map(open)).await.unwrap());
     }
     assert_eq!(metric(&node, "raftkv_watchers"), 10_000.0);
